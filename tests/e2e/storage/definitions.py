@@ -17,6 +17,9 @@ ENUMS = {"lib/proto/frame.h": ("FrameType",), "lib/proto/client.h": ("AppendCode
          "lib/proto/peer.h": ("FileCode",), "include/raftd/raft_message.h": ("RejectReason",),
          "include/raftd/types.h": ("EntryKind",), "include/raftd/result.h": ("Errc",),
          "include/raftd/reason.h": ("Reason",)}
+# The shape of an append's ID, and the feature levels that decide what a stored entry means.
+CONSTANT_HEADERS = ("lib/base/append_id.h", "lib/base/atomic_append.h", "state/owners.h", "state/partition_names.h",
+                    "state/producer_registry.h", "state/topic_retention.h")
 
 
 def read_code(path):
@@ -65,6 +68,8 @@ def describe_definitions():
     """Returns the lines for the current sources."""
     lines = list(describe_protobuf(read_code("lib/proto/control.proto")))
     lines += [f"{name} = {prefix}" for name, prefix in state_keys().items()]
+    for code in map(read_code, CONSTANT_HEADERS):
+        lines += re.findall(r'\bk\w+(?:Level|Digits|IdHeader) = (?:\d+|".*")', code)
     for code in map(read_code, FRAME_HEADERS):
         lines += re.findall(r"\bk(?:Tail|Trailer|Append)\w+ = \d+", code)
         for name in re.findall(r"^struct (\w+) {", code, re.M):

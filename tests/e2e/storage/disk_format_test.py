@@ -2,6 +2,7 @@
 freeze.py creates the fixtures and lists their contents."""
 
 import contextlib
+import dataclasses
 import json
 import pathlib
 import re
@@ -12,12 +13,14 @@ import subprocess
 import tarfile
 import tempfile
 import unittest
+from collections.abc import Callable
 
 from client.python import raftd
 from tests.e2e.storage import freeze
 from tests.e2e.storage.definitions import find_changed_definitions, state_keys
-from tests.e2e.storage.freeze import (ARCHIVED_ORDERS, DAY_S, EARLY, FROZEN, JOB, LATE, LEDGER, RECENT_ORDERS,
-                                      STATE, TRIMMED_COUNT, address_of, connect_kafka, own_clock, request_as_shop)
+from tests.e2e.storage.freeze import (ARCHIVED_ORDERS, DAY_S, EARLY, FROZEN, JOB, KEYED_COUNT, LATE, LEDGER,
+                                      RECENT_ORDERS, STATE, TRIMMED_COUNT, address_of, connect_kafka, own_clock,
+                                      request_with_token)
 from tests.harness import wire
 from tests.harness.cluster import BASE_PORT, TIMEOUT, Cluster, main, run_foreground, until
 from tests.harness.kafka import KafkaCluster, requires_kcat
@@ -29,6 +32,12 @@ UNSUPPORTED = FROZEN / "cluster-0.3.0.tar.zst"
 DECADES_S = 30 * 365 * DAY_S
 TOPIC_RESOURCE, SET_ON_TOPIC = 2, 1  # in DescribeConfigs
 HELLO_REJECT, CLUSTER_REPLACED = 3, 9
+FOREVER_MS = 2**53 - 1
+RECORDS = EARLY + ARCHIVED_ORDERS + JOB + RECENT_ORDERS + LATE
+
+
+def lsn_of(record: str) -> int:
+    return TRIMMED_COUNT + 1 + RECORDS.index(record)
 
 
 def unpack(file, directory):
@@ -51,6 +60,12 @@ def keys_of(state_file):
         kinds.add(data[offset + 8:][:min(key_bytes, 2)].decode())
         offset += 8 + key_bytes + value_bytes
     return kinds
+
+
+def own_settings(cluster: KafkaCluster, topic: str) -> dict[str, str]:
+    """Returns the Kafka settings that are set on `topic` itself."""
+    response = connect_kafka(cluster).call("DescribeConfigs", [(TOPIC_RESOURCE, topic, None)], False, False)
+    return {name: value for name, value, _, source, *_ in response[0][0][4] if source == SET_ON_TOPIC}
 
 
 def exchange(address, frame):
@@ -176,6 +191,7 @@ class DiskFormat(unittest.TestCase):
                              {"n/", *state_keys().values()} - {"i/"})
             self.assertEqual({path.name for path in data.iterdir()},
                              {"boots", "erased", "identity.toml", "keys", "origin", "snapshot", "state", "wal"})
+            self.assertTrue(list(data.glob("keys/*.run")))
             segments = [path.read_bytes() for path in data.glob("wal/*.wal")]
             for magic in b"rwalseg", b"rwalgrp", b"rwalend", b"rwalidx":
                 self.assertTrue(any(magic in segment for segment in segments), magic)
@@ -193,11 +209,16 @@ class DiskFormat(unittest.TestCase):
                 with own_clock(cluster, issued["frozen_s"] + DECADES_S):
                     start_fixture(cluster)
                 cluster.run("verify", "--deep")
-                self.assertNotIn("state_rebuilt", (cluster.dir / "n1/raftd.log").read_text())
-                self.check_contents(cluster)
+                self.assertNotRegex((cluster.dir / "n1/raftd.log").read_text(), "state_rebuilt|key_index_corrupt")
+                self.check_contents(cluster, issued)
                 self.check_connections(cluster, issued)
                 if issued.get("has_atomic_appends"):
                     self.check_atomic_appends(cluster)
+                if issued.get("has_level_6"):
+                    self.check_generation(cluster)
+                    event = freeze.first_event(cluster, freeze.KEY_STREAM, "-H",
+                                               f"Last-Event-ID: {issued['key_event_id']}")
+                    self.assertEqual(event[1]["data"], LATE[KEYED_COUNT - 1])
                 self.assertEqual(document(cluster, "retention", "show")["records"], 1000)
                 groups = {group["name"]: group["members"] for group in document(cluster, "group", "list")["groups"]}
                 self.assertEqual(groups, {"billing": 0, "mailer": 1})
@@ -209,7 +230,7 @@ class DiskFormat(unittest.TestCase):
                 with self.subTest(file.name, backup=backup), unpacked(file) as (cluster, issued):
                     with own_clock(cluster, issued["frozen_s"] + DECADES_S):
                         replace_with_restored(cluster, backup)
-                    self.check_contents(cluster)
+                    self.check_contents(cluster, issued)
 
     def test_credentials_and_clock_history(self):
         """Certificates expire, and a jump matters only while it is recent, so this test runs a day after the freeze."""
@@ -225,6 +246,8 @@ class DiskFormat(unittest.TestCase):
                 self.assertIn("revoked 1 key of reader", cluster.run("tls", "revoke", "reader", check=7).stderr)
                 cluster.run("tls", "renew")
                 self.check_limited_client(cluster, issued)
+                if issued.get("has_level_6"):
+                    self.check_level_6_credentials(cluster, issued)
                 freeze.await_known_jump(cluster, issued["inside_jump_s"])
 
     def test_replaced_member_and_new_volume(self):
@@ -256,6 +279,13 @@ class DiskFormat(unittest.TestCase):
             restored = document(cluster, "snapshot", "restore", LOCATION, "../cut", "--to", recent[1].lsn, "--dry-run")
         self.assertEqual(restored["lsn"], recent[0].lsn - 1, "a restore does not split the append")
 
+    def check_generation(self, cluster: KafkaCluster) -> None:
+        generations = list(cluster.dir.glob("backup/before-*"))
+        self.assertEqual(len(generations), 1)
+        cluster.run("snapshot", "verify", generations[0])
+        self.assertEqual(document(cluster, "snapshot", "restore", generations[0], "../old", "--dry-run")["lsn"],
+                         lsn_of(ARCHIVED_ORDERS[-1]))
+
     def check_connections(self, cluster, issued):
         """Checks what the frozen version's clients and members send."""
         self.assertEqual(exchange(address_of(cluster, "client"), bytes.fromhex(issued["hello"]))[0], wire.HELLO_ACCEPT)
@@ -268,7 +298,7 @@ class DiskFormat(unittest.TestCase):
 
     def check_limited_client(self, cluster, issued):
         def request(*arguments):
-            return request_as_shop(cluster, issued["token"], *arguments)
+            return request_with_token(cluster, issued["token"], *arguments)
 
         repeated = request("POST", freeze.sale_path(issued["producer"]), "sale")
         self.assertEqual((repeated["repeated"], repeated["first_lsn"], repeated["first_position"]), (True, 2, 2))
@@ -278,7 +308,54 @@ class DiskFormat(unittest.TestCase):
         self.assertIn("denied", str(request("POST", "/v1/records?topic=plans", "no")))
         self.assertIn("topic_limit", str(request("POST", "/v1/records?topic=audit/fourth", "no")))
 
-    def check_contents(self, cluster):
+    def check_level_6_credentials(self, cluster: KafkaCluster, issued: dict) -> None:
+        self.assertIn("revoked", cluster.run("--credentials", "gateway-tls", "topic", "list", check=9).stderr)
+        # The freeze has sent this request already. Only the stored holder tells its repetition from a stale client.
+        reopened = request_with_token(cluster, issued["token"], "POST", issued["reopening"])
+        self.assertEqual(reopened.get("epoch_end"), 1, reopened)
+        self.assertNotIn("error", reopened)
+
+        def request(name: str, method: str, path: str) -> str:
+            return str(request_with_token(cluster, issued["plain_tokens"][name], method, path))
+
+        self.assertIn("'events'", request("scraper", "GET", "/v1/events"))
+        self.assertIn("denied", request("scraper", "GET", "/v1/topics"))
+        self.assertIn("belongs to another client", request("rival", "PUT", freeze.CLAIM_PATH))
+        self.assertNotIn("error", request("owner", "PUT", freeze.CLAIM_PATH))
+
+    def assert_refused(self, code: str, call: Callable, *arguments: object, **options: object) -> raftd.Refused:
+        with self.assertRaises(raftd.Refused) as caught:
+            call(*arguments, **options)
+        self.assertEqual(caught.exception.code, code)
+        return caught.exception
+
+    def check_keys_and_ids(self, log: raftd.Log) -> None:
+        """Checks the IDs and keys in a kept file, in an archive, and in the log or the bucket. Appends nothing."""
+        self.assertEqual(log.append("alice", topic="audit/login", id="login").first_lsn, 8)
+        for append_id, append in (freeze.appends_with_ids(EARLY) | freeze.appends_with_ids(LATE)).items():
+            repeated = log.append(append, id=append_id)
+            self.assertEqual((repeated.is_repeated, repeated.first_lsn, repeated.last_lsn),
+                             (True, lsn_of(append[0].data), lsn_of(append[-1].data)))
+            changed = [*append[:-1], dataclasses.replace(append[-1], data="changed")]
+            self.assert_refused("id_reused", log.append, changed, id=append_id)
+
+        for topic, key, lsn in (("plans", "carol", 6), ("users", EARLY[3], lsn_of(EARLY[3])),
+                                ("users", "ann", lsn_of(LATE[KEYED_COUNT - 1]))):
+            refusal = self.assert_refused("key_changed", log.append, "no", topic=topic, key=key, expect_key_lsn=0)
+            self.assertEqual(refusal.details["key_lsn"], lsn)
+
+    def check_level_6(self, cluster: KafkaCluster) -> None:
+        with raftd.Log(cluster.url(), timeout=TIMEOUT) as log:
+            self.check_keys_and_ids(log)
+            self.assert_refused("conflict", log.get_checkpoint, name="other")
+            self.assertEqual(log.describe_topic("seats").policy.tombstone_age_ms, FOREVER_MS)
+            self.assertEqual([record.is_tombstone for record in log.tail(topic="seats")], [True])
+            self.assertEqual((list(log.tail(topic="visits")), log.describe_topic("visits").next_position), ([], 2))
+        self.assertEqual(own_settings(cluster, "history"), freeze.NO_CLEANUP_SETTINGS)
+
+    def check_contents(self, cluster, issued):
+        if issued.get("has_level_6"):
+            self.check_level_6(cluster)
         self.check_kept_topics(cluster)
         self.check_policies(cluster)
         self.check_log(cluster)
@@ -286,12 +363,11 @@ class DiskFormat(unittest.TestCase):
                       cluster.run("tail", "--topic", "drafts/*", "--cursor", "overtaken", check=6).stderr)
 
     def check_log(self, cluster):
-        records = EARLY + ARCHIVED_ORDERS + JOB + RECENT_ORDERS + LATE
-        self.assertEqual(cluster.records("n1"), list(enumerate(records, TRIMMED_COUNT + 1)))
+        self.assertEqual(cluster.records("n1"), list(enumerate(RECORDS, TRIMMED_COUNT + 1)))
         self.assertEqual(cluster.run("cursor", "get", "audit").stdout, f"{TRIMMED_COUNT + 5}\n")
         self.assertEqual(cluster.run("checkpoint", "get", "--name", "app", "-").stdout, STATE)
         cluster.run("append", "--producer", "job", "--resume", stdin="\n".join([*JOB, "job 21\n"]))
-        self.assertEqual(cluster.records("n1"), list(enumerate([*records, "job 21"], TRIMMED_COUNT + 1)))
+        self.assertEqual(cluster.records("n1"), list(enumerate([*RECORDS, "job 21"], TRIMMED_COUNT + 1)))
         self.assertEqual(cluster.kcat("-C", "-t", "orders", "-c", 3, "-f", "%o %k %h %s\n").stdout.splitlines(),
                          [f"{offset} key name=value order {offset + 1}" for offset in range(3)])
         self.assertEqual(cluster.run("cursor", "get", "kafka/billing", "--topic", "orders").stdout, "3\n")
@@ -319,9 +395,7 @@ class DiskFormat(unittest.TestCase):
         self.assertRegex(cluster.run("retention", "show").stdout,
                          r"\naudit/\* +100 y.* 3(.0)? GiB.*\nplans .*tombstones 100 y")
         for topic, settings in ("profiles", freeze.PROFILE_SETTINGS), ("auditors", freeze.SHOP_SETTINGS):
-            response = connect_kafka(cluster).call("DescribeConfigs", [(TOPIC_RESOURCE, topic, None)], False, False)
-            own = {name: value for name, value, _, source, *_ in response[0][0][4] if source == SET_ON_TOPIC}
-            self.assertEqual(own, settings)
+            self.assertEqual(own_settings(cluster, topic), settings)
 
 
 if __name__ == "__main__":

@@ -5,9 +5,10 @@ usage: python3 -m tests.e2e.storage.freeze VERSION
 definitions-VERSION.txt is the output of definitions.py. cluster-VERSION.tar.zst is the directory of a cluster with one
 member and without TLS, which also contains:
 
-    bucket/, backup.tar, backup/    the cluster's backups
+    bucket/, backup.tar, backup/    the cluster's backups; since level 6, backup/ has a generation
     with-tls/                       the files that turn TLS on
     reader-tls/, thief-tls/         the certificates of two clients, of which the second is revoked
+    gateway-tls/                    since level 6, the certificate of a removed member's gateway
     replaced/                       the cluster from which this one was recovered, and the Hello of its member n2
     n1/complete.toml                a raftd.toml that uses all settings with a default
     volume/                         the volume of a `raftctl run` that has not joined a cluster yet
@@ -29,11 +30,10 @@ import unittest.mock
 from client.python import raftd
 from tests.e2e.storage.definitions import describe_definitions
 from tests.harness import clocks, kafka_wire, wire
-from tests.harness.cluster import (BASE_PORT, ENVIRONMENT, IMPATIENT, ROOT, TIMEOUT, run_foreground, stop_processes_in,
-                                   until)
+from tests.harness.cluster import BASE_PORT, ENVIRONMENT, IMPATIENT, ROOT, TIMEOUT, Cluster, stop_processes_in, until
 from tests.harness.kafka import KafkaCluster
 from tests.harness.s3_server import StubServer
-from tests.harness.saver import Saver, append, document
+from tests.harness.saver import Saver
 
 FROZEN = ROOT / "tests/support/golden"
 EARLY = [f"early {number}" for number in range(1, 41)]
@@ -42,6 +42,7 @@ JOB = [f"job {number}" for number in range(1, 21)]
 STATE = "what 30 records came to\n" * 50_000  # fills a segment, which is then sealed
 ARCHIVED_ORDERS, RECENT_ORDERS = ["order 1", "order 2"], ["order 3"]
 LEDGER = ["ledger/a", "ledger/b", "ledger/a"]  # Since level 5, EARLY and LATE end with atomic appends to these topics.
+KEYED_COUNT = 7  # Since level 6, EARLY and LATE start with this many records that have IDs or a key condition.
 TRIMMED_COUNT = 13  # the records that precede EARLY
 # Nothing may expire while later versions use the fixture.
 CENTURY, CENTURY_MS = "100y", 100 * 365 * 86_400_000
@@ -49,8 +50,11 @@ PROFILE_SETTINGS = {"cleanup.policy": "compact,delete", "retention.ms": str(CENT
                     "delete.retention.ms": str(CENTURY_MS + 1), "min.compaction.lag.ms": "1",
                     "compression.type": "zstd"}
 SHOP_SETTINGS = {"max.message.bytes": "50000"}
+NO_CLEANUP_SETTINGS = {"cleanup.policy": ""}
 # The queries whose first event IDs are frozen.
 STREAMS = ("from=14&count=2", "topic=plans&from=3&count=2", "topic=audit/*&from=2&count=2")
+KEY_STREAM = "topic=users&record_key=ann&from=first&count=2"
+CLAIM_PATH = "/v1/cursors/claimed?topic=audit/shop&position=2&advance"
 HOUR_MS, DAY_S = 3_600_000, 86_400
 MEMBER_ID_REQUIRED = 79
 
@@ -82,8 +86,8 @@ def first_event(cluster, query, *arguments):
     return event[1], json.loads(event[2])
 
 
-def request_as_shop(cluster, token, method, path, body=""):
-    """Sends a request with the token of the limited client `shop`, and returns the response's JSON, if any."""
+def request_with_token(cluster, token, method, path, body=""):
+    """Sends a request over TLS with `token`, and returns the response's JSON, if any."""
     text = curl(cluster.url().replace("http:", "https:") + path, "-X", method, "--data-binary", body,
                 "--cacert", cluster.dir / "tls/clients-ca.pem", "-H", f"Authorization: Bearer {token}")
     return text and json.loads(text)
@@ -155,8 +159,26 @@ def recover(cluster):
     old.rename(new / "replaced")
 
 
+def add_plain_clients(cluster: Cluster) -> dict[str, str]:
+    """Stores tokens with plain permissions, and a cursor that one of them has claimed. Returns the tokens by name."""
+    tokens = {name: cluster.run("token", "create", name, "--permissions", permission).stdout.strip()
+              for name, permission in (("scraper", "monitor"), ("owner", "read"), ("rival", "read"))}
+    request_with_token(cluster, tokens["owner"], "PUT", CLAIM_PATH)
+    return tokens
+
+
+def add_removed_gateway(cluster: Cluster) -> None:
+    """Revokes the key of a gateway by removing its member, and keeps a copy of the key as a client's credentials."""
+    cluster.run("member", "add", "n4", "--local", "--learner", "--kafka", "off")
+    copy = shutil.copytree(cluster.dir / "n4/tls", cluster.dir / "gateway-tls",
+                           ignore=shutil.ignore_patterns("member.*"))
+    for suffix in "pem", "key":
+        (copy / f"gate.{suffix}").rename(copy / f"client.{suffix}").chmod(0o600)
+    cluster.run("member", "remove", "n4", "--yes")
+
+
 def add_limited_client(cluster):
-    """Stores a token with grants, entries that have an owner, and a revoked key. Returns what the client holds."""
+    """Stores a token with grants, entries that have an owner, and a revoked key. Returns what the clients hold."""
     plain_settings = (cluster.dir / "n1/raftd.toml").read_text()
     cluster.run("tls", "init")
     cluster.run("start")
@@ -175,26 +197,38 @@ def add_limited_client(cluster):
             connection.call("CreateTopics", [[("auditors", 1, 1, [], SHOP_SETTINGS.items())], HOUR_MS, False], errors)
         assert not errors, errors
 
-    till = request_as_shop(cluster, token, "POST", "/v1/producers?name=till")
-    closed = request_as_shop(cluster, token, "POST", "/v1/producers?name=closed")
+    till = request_with_token(cluster, token, "POST", "/v1/producers?name=till")
+    closed = request_with_token(cluster, token, "POST", "/v1/producers?name=closed")
     create_topic()
-    assert request_as_shop(cluster, token, "POST", sale_path(closed), "trimmed")["first_lsn"] == 1
-    assert request_as_shop(cluster, token, "POST", sale_path(till), "sale")["first_lsn"] == 2
-    assert not request_as_shop(cluster, token, "DELETE", "/v1/producers/{id}?key={key}&epoch={epoch}".format(**closed))
+    assert request_with_token(cluster, token, "POST", sale_path(closed), "trimmed")["first_lsn"] == 1
+    assert request_with_token(cluster, token, "POST", sale_path(till), "sale")["first_lsn"] == 2
+    closing = "/v1/producers/{id}?key={key}&epoch={epoch}".format(**closed)
+    assert not request_with_token(cluster, token, "DELETE", closing)
+    reopening = "/v1/producers?id={id}&key={key}&epoch={epoch}&holder={holder}".format(**till)
+    till = request_with_token(cluster, token, "POST", reopening)
     with raftd.Log(cluster.url().replace("http:", "https:"), token=token, ca=cluster.dir / "tls/clients-ca.pem") as log:
         log.set_cursor("audit/own", 2, topic="audit/shop")
+    tokens = add_plain_clients(cluster)
+    add_removed_gateway(cluster)
     cluster.run("stop")
     for name in "tls", "n1/tls", "n1/raftd.toml":
         os.renames(cluster.dir / name, cluster.dir / "with-tls" / name)
     (cluster.dir / "n1/raftd.toml").write_text(plain_settings)
-    return {"token": token, "producer": till}
+    return {"token": token, "producer": till, "reopening": reopening, "plain_tokens": tokens}
 
 
 def add_deleted_topic(cluster):
     """Deletes a topic whose records the cursor of a pattern has not read."""
     cluster.run("cursor", "set", "overtaken", "end", "--topic", "drafts/*")
-    cluster.run("append", "--topic", "drafts/1", "deleted 1", "deleted 2", "deleted 3")
+    cluster.run("append", "--topic", "drafts/1", "deleted")
     cluster.run("topic", "delete", "drafts/1", "--yes")
+
+
+def add_tombstones(cluster: Cluster) -> None:
+    """Ends one topic with a tombstone that is kept forever, and another with one that expires at once."""
+    for topic, flags in ("seats", []), ("visits", ["--tombstone-age", "1ms"]):
+        cluster.run("retention", "set", "--topic", topic, "--compact", *flags, "--yes")
+        cluster.run("append", "--topic", topic, "--key", "1A", "--tombstone")
 
 
 def add_kept_topics(cluster):
@@ -202,18 +236,21 @@ def add_kept_topics(cluster):
     cluster.run("retention", "set", "--topic", "audit/*", "--age", CENTURY, "--bytes", "3GiB", "--yes")
     cluster.run("retention", "set", "--topic", "plans", "--compact", "--tombstone-age", CENTURY)
     kafka = connect_kafka(cluster)
-    kafka.call("CreateTopics", [("profiles", 2, 1, [], PROFILE_SETTINGS.items())], HOUR_MS, False)
+    kafka.call("CreateTopics", [("profiles", 2, 1, [], PROFILE_SETTINGS.items()),
+                                ("history", 1, 1, [], NO_CLEANUP_SETTINGS.items())], HOUR_MS, False)
     produce_profile(cluster)
     cluster.run("append", "--topic", "plans", "--key", "alice", "trial")
     cluster.run("append", "--topic", "plans", "--key-separator", "=", "bob=free", "carol=free", "alice=free")
-    cluster.run("append", "--topic", "audit/login", "alice")
+    cluster.run("append", "--topic", "audit/login", "--id", "login", "alice")
     cluster.run("append", "--topic", "plans", "--key", "bob", "--tombstone")
     cluster.run("append", "--topic", "plans", "--key", "alice", "paid")
     cluster.run("cursor", "set", "auditor", 2, "--topic", "audit/*")
     kafka.call("OffsetCommit", "mailer", -1, "", None, [("plans", [(0, 2, -1, "a note")])], group="mailer")
+    add_tombstones(cluster)
     add_deleted_topic(cluster)
     cluster.run("trim", "--topic", "audit/shop", "--before", 2, "--yes")
-    cluster.run("trim", "--before", "end", "--erase", "--yes")
+    until(lambda: cluster.run("trim", "--before", "end", "--erase", "--yes")
+          and not cluster.run("tail", "--topic", "visits").stdout, "a purge removes the expired tombstone")
 
 
 def await_known_jump(cluster, time_s):
@@ -237,9 +274,27 @@ def append_to_ledger(cluster, records, *flags):
     cluster.run("append", "--atomic", "--format", "jsonl", *flags, stdin="".join(lines))
 
 
+def appends_with_ids(records: list[str]) -> dict[str, list[raftd.NewRecord]]:
+    """Divides the first six `records` into appends of one or two records, with or without topics, by their IDs."""
+    first, second, third, fourth, fifth, sixth = records[:KEYED_COUNT - 1]
+    appends = ([raftd.NewRecord(first)], [raftd.NewRecord(second), raftd.NewRecord(third)],
+               [raftd.NewRecord(fourth, key=fourth, headers={"name": "value"}, topic="users")],
+               [raftd.NewRecord(fifth, topic="users"), raftd.NewRecord(sixth, key=sixth, topic="teams")])
+    return {f"ID of {append[0].data}": append for append in appends}
+
+
+def append_keyed(cluster: Cluster, records: list[str], version: int) -> int:
+    """Appends the first KEYED_COUNT `records`. The last replaces `version` of the key `ann`; returns its LSN."""
+    with raftd.Log(cluster.url(), timeout=TIMEOUT) as log:
+        for append_id, append in appends_with_ids(records).items():
+            log.append(append, id=append_id)
+        return log.append(records[KEYED_COUNT - 1], topic="users", key="ann", expect_key_lsn=version).first_lsn
+
+
 def add_log(cluster):
     """Appends the records that remain in the log, some in archives and later ones in log segments."""
-    cluster.run("append", stdin="\n".join(EARLY[:-len(LEDGER)]))
+    version = append_keyed(cluster, EARLY, 0)
+    cluster.run("append", stdin="\n".join(EARLY[KEYED_COUNT:-len(LEDGER)]))
     append_to_ledger(cluster, EARLY, "--producer", "ledger")
     cluster.run("cursor", "set", "audit", TRIMMED_COUNT + 5, "--hold-max", "1GiB")
     cluster.run("checkpoint", "put", "--name", "app", "-", "--upto", TRIMMED_COUNT + 30, stdin=STATE)
@@ -247,6 +302,7 @@ def add_log(cluster):
     produce_orders(cluster, ARCHIVED_ORDERS)
     cluster.kcat("-G", "billing", "-X", "auto.offset.reset=earliest", "-e", "orders")
     cluster.run("snapshot", "take")
+    cluster.run("snapshot", "save", "--into", "backup")  # becomes a generation in add_backups()
     with Saver(cluster) as saver:
         saver.wait_for(TRIMMED_COUNT + len(EARLY))
         cluster.run("append", "--producer", "job", "--batch", 7, stdin="\n".join(JOB))
@@ -254,7 +310,7 @@ def add_log(cluster):
         cluster.run("member", "add", "n3", "--local", "--http", "off", "--kafka", "off")
         cluster.run("member", "remove", "n3", "--yes")
         add_group_member(cluster)
-        lsn = append(cluster, *LATE[:-len(LEDGER)])
+        lsn = append_keyed(cluster, LATE, version)
         append_to_ledger(cluster, LATE)
         assert saver.stop() == lsn + len(LEDGER)
 
@@ -295,14 +351,15 @@ def freeze_cluster(file):
         await_known_jump(cluster, began_s + DAY_S)
         add_log(cluster)
         issued["event_ids"] = [first_event(cluster, query)[0] for query in STREAMS]
+        issued["key_event_id"] = first_event(cluster, KEY_STREAM)[0]
         cluster.run("stop")
         add_backups(cluster, server.objects)
         add_settings(cluster)
         add_volume(cluster)
         issued |= {"hello": wire.hello().hex(), "inside_jump_s": began_s + DAY_S, "frozen_s": round(time.time()),
-                   "has_atomic_appends": True}
+                   "has_atomic_appends": True, "has_level_6": True}
         (cluster.dir / "issued.json").write_text(json.dumps(issued, indent=1) + "\n")
-        excluded = [f"--exclude={pattern}" for pattern in ("raft*.log*", "*.pid", "*.sock", "./n3*")]
+        excluded = [f"--exclude={pattern}" for pattern in ("raft*.log*", "*.pid", "*.sock", "./n[34]*")]
         subprocess.run(["tar", "-C", cluster.dir, "--zstd", "--sort=name", "--owner=0", "--group=0", *excluded,
                         "-cf", file, "."], check=True)
 
