@@ -47,16 +47,24 @@ Result<void> check_no_false_partitions(const TopicTable& topics, const TopicRete
         return topics.find(base) != nullptr || names.contains(base) || (exact && retention.rules().contains(*exact));
     };
 
+    std::set<std::string> prefixes;
     for (const std::string_view name : names) {
         if (is_false_partition(topics, names, name) && is_in_use(base_name_of(name)))
             return false_partition_error(name, name);
+        prefixes.insert(std::string(name) + ":");
+    }
 
-        std::string_view existing;
-        topics.visit(std::string(name) + ":", [&](const NamedTopic& topic) {
-            if (existing.empty() && base_name_of(topic.name) == name && is_false_partition(topics, names, topic.name))
+    // The topics under `a:` include those under `a:b:`. Visiting them again for each such name would stall the member.
+    std::string_view visited, existing;
+    for (const std::string& prefix : prefixes) {
+        if (!visited.empty() && prefix.starts_with(visited)) continue;
+        visited = prefix;
+        topics.visit(prefix, [&](const NamedTopic& topic) {
+            if (existing.empty() && names.contains(base_name_of(topic.name)) &&
+                is_false_partition(topics, names, topic.name))
                 existing = topic.name;
         });
-        if (!existing.empty()) return false_partition_error(name, existing);
+        if (!existing.empty()) return false_partition_error(base_name_of(existing), existing);
     }
     return {};
 }

@@ -205,6 +205,9 @@ TEST_F(RuleState, NameThatOnlyLooksLikeAPartitionCannotJoinATopicOrItsRule) {
     EXPECT_TRUE(creates("user:4", ", 'user:3', 'old:42'"));
     EXPECT_FALSE(creates("new", ", 'new:2'"));
     EXPECT_FALSE(creates("item"));
+    ASSERT_TRUE(creates("n:x:5"));
+    EXPECT_FALSE(creates("n", ", 'n-x', 'n:x'"));
+    EXPECT_TRUE(creates("n", ", 'n:y'"));
     EXPECT_TRUE(creates("job"));
 }
 
