@@ -22,11 +22,18 @@ bool is_false_partition(const TopicTable& topics, const std::set<std::string_vie
 }
 
 Error false_partition_error(std::string_view created, std::string_view name) {
+    std::string hint = "choose another name, for example without the colon";
+    // An import creates topics in the order of its records. `topic create --partitions` refuses what it has left.
+    if (const auto [base, index] = partition_of(name); index != 0 && can_have_partitions(base))
+        hint += fmt::format(
+            "; for a partitioned topic, first pass {} and all its partitions, from {} on, to one "
+            "raftctl topic create",
+            base, partition_name(base, 1));
     return error(Errc::bad_input,
                  fmt::format("cannot create topic {}: the rules and grants for {} would include {}, which is not one "
                              "of its partitions",
                              created, base_name_of(name), name),
-                 "choose another name, for example without the colon, or create the partitions in order");
+                 std::move(hint));
 }
 
 }  // namespace
