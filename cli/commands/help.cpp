@@ -93,7 +93,7 @@ std::string help_exit_codes() {
            "9    access denied\n"
            "10   degraded (status --check, wait): a member is missing, or appends are\n"
            "     refused; status --check: the continuous backup is failing or far behind;\n"
-           "     verify: nothing was compared\n"
+           "     verify: nothing was compared; start, restart: a gateway is down\n"
            "130  interrupted by Ctrl-C (5 if an append has unacknowledged batches)\n"
            "143  like 130, for SIGTERM\n";
 }

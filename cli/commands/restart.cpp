@@ -52,18 +52,6 @@ bool has_running_gateway(const LocalMember& member) {
     return conf::has_gateway(member.spec) && is_gateway_running(member);
 }
 
-/// Restarts all `members` at once. Fails if a gateway that was running has exited, of which `start` only warns.
-Result<Report> restart_together(const Context& context, const std::vector<LocalMember>& members) {
-    std::vector<LocalMember> with_gateway;
-    std::ranges::copy_if(members, std::back_inserter(with_gateway), has_running_gateway);
-    TRY(report, stop_and_start(context, members));
-
-    const auto lost = std::ranges::find_if_not(with_gateway, has_running_gateway);
-    if (lost == with_gateway.end()) return report;
-    return report.fail(
-        error(Errc::degraded, lost->spec.name + " was restarted, but its gateway is down", "raftctl why"));
-}
-
 Result<std::vector<LocalMember>> check_restartable(const Context& context, const LocatedCluster& cluster,
                                                    const RestartOptions& options) {
     TRY_VOID(check_unambiguous_target(context, cluster, Target::directory));
@@ -145,17 +133,20 @@ Result<Report> restart_one_by_one(const Context& context, const LocatedCluster& 
     Context step_context = context;
     if (context.is_json()) step_context.quiet = true;
 
+    std::optional<Report> failed_step;  // A gateway that was already down does not stop the restart.
     for (const LocalMember& member : members) {
         TRY_VOID(check_cluster_is_intact(cluster, member));
         TRY_VOID(wait_until_safe_to_stop(context, cluster, member));
 
         const bool had_gateway = has_running_gateway(member);
-        TRY_VOID(stop_and_start(step_context, {member}));
+        TRY(step, stop_and_start(step_context, {member}));
+        if (!had_gateway && step.outcome() != Errc::ok) failed_step = std::move(step);
         TRY_VOID(wait_until_rejoined(context, cluster, member, had_gateway));
     }
 
     // All members are running now, so this starts nothing and only builds the document.
     if (context.is_json()) return run_start(context, start_options_for(members));
+    if (failed_step) return *failed_step;
     if (conf::has_config_index(*cluster.spec)) return Report();
     return Report().hint(cluster_file_hint(cluster, observe(cluster, kHealthCheckTimeout)));
 }
@@ -163,7 +154,7 @@ Result<Report> restart_one_by_one(const Context& context, const LocatedCluster& 
 Result<Report> run_restart(const Context& context, const RestartOptions& options) {
     TRY(cluster, find_local_cluster(context));
     TRY(members, check_restartable(context, cluster, options));
-    return options.rolling ? restart_one_by_one(context, cluster, members) : restart_together(context, members);
+    return options.rolling ? restart_one_by_one(context, cluster, members) : stop_and_start(context, members);
 }
 
 }  // namespace

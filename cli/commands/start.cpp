@@ -16,9 +16,11 @@
 #include "cli/local/launch.h"
 #include "cli/local/plans.h"
 #include "cli/local/preflight.h"
+#include "cli/local/supervision.h"
 #include "cli/membership/cluster_file.h"
 #include "cli/tls/tls_files.h"
 #include "conf/config_index.h"
+#include "conf/listeners.h"
 #include "conf/load.h"
 #include "conf/units.h"
 #include "view/diagnosis.h"
@@ -350,6 +352,22 @@ void start_gateways_of_survivors(const Context& context, const PreparedStart& st
         print_gateway_addresses(context, start.survey.cluster, start_planned_gateways(context, start, names));
 }
 
+/// Makes `report` fail if the gateway of a selected member has not started, or has exited since.
+Report fail_if_gateway_is_down(Report report, const PreparedStart& start, const GatewayAddresses& gateways,
+                               StartWait wait_mode) {
+    for (const LocalMember& member : start.plan.members) {
+        if (!conf::has_gateway(member.spec)) continue;
+        // A gateway may be waiting for its address, and `raftctl run` starts its gateway after a delay.
+        const bool is_ready =
+            wait_mode == StartWait::none || std::ranges::count(gateways.members, member.spec.name) != 0;
+        if (is_ready && (is_gateway_running(member) || is_supervised(member.dir))) continue;
+        return report.fail(
+            error(Errc::degraded, member.spec.name + " is running, but its gateway is down", "raftctl why"),
+            Formats::all);
+    }
+    return report;
+}
+
 /// Waits for the launched daemons as long as `wait_mode` asks. Returns the last view of the cluster, if there was one.
 Result<std::optional<ClusterView>> wait_for_daemons(const Context& context, PreparedStart& start,
                                                     std::vector<LaunchedProcess>& launched, StartWait wait_mode) {
@@ -434,7 +452,8 @@ Result<Report> run_start(const Context& context, const StartOptions& options) {
     // With --wait none, there is no view of the cluster, and the command does not wait for the gateways either.
     if (!view) {
         print_gateway_addresses(context, cluster, gateways);
-        return Report(started_to_json(start, launched, nullptr, gateways));
+        return fail_if_gateway_is_down(Report(started_to_json(start, launched, nullptr, gateways)), start, gateways,
+                                       options.wait);
     }
 
     // Wait for the gateways to register, because only then do they open their Kafka ports. If no local gateway is
@@ -451,7 +470,7 @@ Result<Report> run_start(const Context& context, const StartOptions& options) {
 
     Report report(started_to_json(start, launched, &*view, gateways));
     if (!conf::has_config_index(*cluster.spec)) report.hint(cluster_file_hint(cluster, *view));
-    return report;
+    return fail_if_gateway_is_down(std::move(report), start, gateways, options.wait);
 }
 
 void add_start(Command& raftctl) {

@@ -13,7 +13,7 @@ struct StartOptions {
 };
 
 /// Starts the selected members and their gateways. Prints its notes as they occur, so the report has only the JSON
-/// document.
+/// document, and the failure `degraded` if a gateway is down.
 Result<Report> run_start(const Context& context, const StartOptions& options);
 
 }  // namespace raftd::cli

@@ -236,7 +236,7 @@ class Monitoring(unittest.TestCase):
                 self.assertIn(b" started ", report.extractfile("report/n2.raftgate.log").read())
                 self.assertIn("report/n2.gateway.toml", report.getnames())
             (cluster.dir / "n2/gateway.toml").write_text("format = 1\nhosts = 1\n")
-            self.assertIn("warning: the gateway for n2: exited", cluster.run("start", "n2", "-q").stderr)
+            self.assertIn("warning: the gateway for n2: exited", cluster.run("start", "n2", "-q", check=10).stderr)
             (cluster.dir / "n2/gateway.toml").write_text("format = 1\n")
             self.assertIn("started the gateway for n2\n", cluster.run("start", "n2").stderr)
             cluster.run("wait", "healthy")
@@ -263,6 +263,9 @@ class Monitoring(unittest.TestCase):
             replace_in_file(cluster.dir / "cluster.toml", addresses(cluster.dir)["n1"], f"0.0.0.0:{BASE_PORT}")
             self.assertIn("its gateway is down", cluster.run("restart", "--rolling", check=10).stderr)
             self.assertTrue(running(untouched))
+            # A gateway that was already down fails the command only after the other members were restarted.
+            self.assertIn("its gateway is down", cluster.run("restart", "--rolling", check=10).stderr)
+            self.assertFalse(running(untouched))
 
 
 class Security(unittest.TestCase):
@@ -310,7 +313,7 @@ class Security(unittest.TestCase):
             for file in cluster.dir.glob("n1/tls/gate.*"):
                 file.unlink()
             shutil.rmtree(cluster.dir / "tls/authority")
-            self.assertIn("raftctl tls gateway n1", cluster.run("start").stderr)
+            self.assertIn("raftctl tls gateway n1", cluster.run("start", check=10).stderr)
             self.assertEqual(states(cluster), {"n1": "down"})
             self.assertIn("the gateway has no certificate", cluster.run("doctor", check=1).stdout)
             listen = ["--listen", SPARE_ADDRESS]

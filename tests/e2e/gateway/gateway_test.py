@@ -246,11 +246,13 @@ class Lifecycle(unittest.TestCase):
         self.assertIn("100 Continue", done.stderr)
         self.assertEqual(json.loads(done.stdout)["count"], 2 << 20)
 
-    def test_port_in_use_is_a_warning(self):
+    def test_port_in_use_fails_the_start(self):
         with Cluster(1, start=False) as cluster:
             host, port = Gateway(cluster).address.split(":")
             with socket.create_server((host, int(port))):
-                started = cluster.run("start").stderr
+                started = cluster.run("start", check=10).stderr
+                again = cluster.run("start", "--wait", "none", "-o", "json", check=10).stdout
+            self.assertEqual(json.loads(again)["http"], [])
             self.assertIn("Address already in use", started)
             self.assertRegex(started, "degraded: .*n1's gateway is down")
 

@@ -178,7 +178,7 @@ class Tokens(unittest.TestCase):
             (cluster.dir / "n2/gateway.toml").write_text('format = 1\nsigning_secret_file = "secret"\n')
             secret = cluster.dir / "n2/secret"
             secret.write_text("short\n")
-            self.assertIn("no signing secret of at least 32 bytes", cluster.run("start").stderr)
+            self.assertIn("no signing secret of at least 32 bytes", cluster.run("start", check=10).stderr)
             secret.write_text("s" * 32 + "\n")
             cluster.run("start")
             token = create(cluster.dir, "alice", permissions="append")
