@@ -1,4 +1,6 @@
 // `raftctl start`: starts the daemons and gateways of the local members.
+#include <unistd.h>
+
 #include <algorithm>
 #include <filesystem>
 
@@ -404,17 +406,33 @@ bool is_starting_or_stopping(const LocatedCluster& cluster, const LocalMember& m
            !query_status(member.spec.client, kStartQueryTimeout, cluster.spec->id).response;
 }
 
+/// Returns true if the member's admin socket accepts a connection and ends it. A member that starts does not listen.
+bool is_stopping(const LocalMember& member) {
+    const MemberResponse reply = query_status(member.admin_endpoint(), kStartQueryTimeout);
+    return !reply.response && reply.reason == Reason::none &&
+           ::eaccess(layout::admin_socket(member.data_dir).c_str(), W_OK) == 0;
+}
+
 /// Waits until each selected member serves or has no process, because one that is stopping would count as running, and
-/// then exit. A timeout is not a failure, because opening a large log can take a long time.
+/// then exit. A timeout is a failure only for a member that is stopping, because opening a large log can take a long
+/// time.
 Result<void> wait_for_stopping_members(const Context& context, const LocatedCluster& cluster,
                                        const std::vector<std::string>& names) {
     const Deadline deadline(context.timeout);
     const auto members = local_members(cluster, names);
     if (!members) return {};  // prepare_start() explains the problem
 
-    for (const LocalMember& member : *members)
-        while (is_starting_or_stopping(cluster, member))
-            if (!deadline.wait_to_poll(kStartPollInterval)) break;
+    for (const LocalMember& member : *members) {
+        while (is_starting_or_stopping(cluster, member)) {
+            if (deadline.wait_to_poll(kStartPollInterval)) continue;
+            if (is_interrupted()) return interrupted_error();
+            if (!is_stopping(member)) break;
+            return error(
+                Errc::unavailable,
+                fmt::format("{} is still stopping after {}", member.spec.name, format_duration(context.timeout)),
+                "raftctl restart " + member.spec.name);
+        }
+    }
     return is_interrupted() ? interrupted_error() : Result<void>();
 }
 

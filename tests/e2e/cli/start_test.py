@@ -106,6 +106,17 @@ class Start(unittest.TestCase):
             for name in cluster.names:
                 self.assertFalse((cluster.dir / name / "raftd.pid").exists())
             self.assertEqual(cluster.run("status", check=3).stdout.count("down"), 3)
+
+    @long_tier
+    def test_start_fails_if_a_member_is_still_stopping(self):
+        with Cluster(2, gateways=0, election_timeout="10s") as cluster:
+            leader = cluster.leader()
+            [follower] = set(cluster.names) - {leader}
+            cluster.signal(follower, signal.SIGSTOP)  # the leader then waits for the transfer to time out
+            cluster.signal(leader, signal.SIGTERM)
+            done = cluster.run("start", leader, "--wait", "none", "--timeout", "200ms", check=4)
+            self.assertIn(f"{leader} is still stopping", done.stderr)
+            cluster.kill(leader, follower)
             alone = cluster.run("start", "n1")  # succeeds, although n1 alone cannot elect a leader
             self.assertIn("1 of 3 members up", alone.stderr)
             self.assertIn("no leader", cluster.run("status", check=4).stdout)
