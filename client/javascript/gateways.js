@@ -220,7 +220,8 @@ export class Gateways {
 
       checkMs = Math.min(2 * checkMs, CHECK_MS_MAX);
       const check = new AbortController();
-      const health = this.#checkHealth(String(call.url), check.signal).then((headers) => {
+      // The check's own failure, such as an untrusted certificate, would wrongly say that the request had no effect.
+      const health = this.#checkHealth(String(call.url), check.signal).catch(() => null).then((headers) => {
         if (canFailOver && !headers) throw new Error("the gateway has stopped responding");
         if (canFailOver && headers?.has("Raftd-Isolated")) throw new Error("the gateway is cut off from the cluster");
         if (!change || !headers) return undefined;

@@ -140,6 +140,20 @@ test("a timeout may exceed the range of a timer", async () => {
   await connect(GATEWAY, { timeoutMs: Number.MAX_SAFE_INTEGER }).append(new Uint8Array(70_000), options);
 });
 
+test("a health check that fails does not refuse an append in flight", async () => {
+  // After a change of the certificate, only new connections fail.
+  const checked = new AbortController(), headers = { "Content-Type": "application/json" };
+  globalThis.fetch = async (url) => {
+    if (url.endsWith("/healthz")) {
+      checked.abort();
+      throw new TypeError("fetch failed", { cause: { code: "CERT_HAS_EXPIRED" } });
+    }
+    await sleep(TIMEOUT_MS, null, { signal: checked.signal }).catch(() => sleep(20));
+    return new Response('{"schema":1,"first_lsn":1}', { headers });
+  };
+  assert.equal(await outcomeOf(connect(GATEWAY).append(new Uint8Array(70_000), { id: "1" })), "success");
+});
+
 test("a Log finds its cluster again after all gateways have named another one", async () => {
   const log = connect([GATEWAY, "http://second.invalid", "http://third.invalid"], { cluster: "11111111" });
   const foreign = () => [409, { code: "wrong_cluster" }];
