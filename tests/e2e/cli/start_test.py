@@ -106,6 +106,13 @@ class Start(unittest.TestCase):
             for name in cluster.names:
                 self.assertFalse((cluster.dir / name / "raftd.pid").exists())
             self.assertEqual(cluster.run("status", check=3).stdout.count("down"), 3)
+            alone = cluster.run("start", "n1")  # succeeds, although n1 alone cannot elect a leader
+            self.assertIn("1 of 3 members up", alone.stderr)
+            self.assertIn("no leader", cluster.run("status", check=4).stdout)
+            self.assertEqual(cluster.run("append", "x", *EXPIRING, check=False).returncode, 4)
+            self.assertEqual(cluster.run("wait", "leader", *EXPIRING, check=False).returncode, 4)
+            cluster.run("start")
+            self.assertEqual(cluster.run("append", "x").stdout, "1\n")
 
     @long_tier
     def test_start_fails_if_a_member_is_still_stopping(self):
@@ -117,13 +124,6 @@ class Start(unittest.TestCase):
             done = cluster.run("start", leader, "--wait", "none", "--timeout", "200ms", check=4)
             self.assertIn(f"{leader} is still stopping", done.stderr)
             cluster.kill(leader, follower)
-            alone = cluster.run("start", "n1")  # succeeds, although n1 alone cannot elect a leader
-            self.assertIn("1 of 3 members up", alone.stderr)
-            self.assertIn("no leader", cluster.run("status", check=4).stdout)
-            self.assertEqual(cluster.run("append", "x", *EXPIRING, check=False).returncode, 4)
-            self.assertEqual(cluster.run("wait", "leader", *EXPIRING, check=False).returncode, 4)
-            cluster.run("start")
-            self.assertEqual(cluster.run("append", "x").stdout, "1\n")
 
 
 class InheritedSignals(unittest.TestCase):
