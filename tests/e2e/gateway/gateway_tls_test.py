@@ -188,16 +188,16 @@ class Authentication(unittest.TestCase):
 
 class RemoteAccess(unittest.TestCase):
     def test_non_loopback_address_requires_certificate(self):
-        def listen_publicly(cluster):
+        def listen_publicly(cluster, exit_code=0):
             file, address = cluster.dir / "cluster.toml", cluster.url().removeprefix("http://")
             file.write_text(file.read_text().replace(address, address.replace("127.0.0.1", "0.0.0.0")))
-            return cluster.run("start").stderr
+            return cluster.run("start", check=exit_code).stderr
 
         with Cluster(1) as cluster:
             with self.assertRaisesRegex(raftd.Refused, "the gateway does not use TLS"):
                 raftd.Log(cluster.url().replace("http:", "https:")).append("x")
             cluster.run("stop")
-            self.assertIn("raftctl tls gateway n1 --host HOST", listen_publicly(cluster))
+            self.assertIn("raftctl tls gateway n1 --host HOST", listen_publicly(cluster, 10))
             self.assertFalse((cluster.dir / "n1/raftgate.pid").exists())
         with Cluster(1, start=False, flags=["--tls"]) as cluster:
             cluster.run("tls", "gateway", "n1", "--host", "127.0.0.1", "--host", "log.example.org")

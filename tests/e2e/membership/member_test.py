@@ -180,8 +180,8 @@ class Members(unittest.TestCase):
             cluster.run("member", "add", "n4", "--peer", peer, "--prepare-dir", other_dir)
             (other_dir / "n4").rename(cluster.dir / "n4")  # where the harness looks for pids
             shutil.copy(other_dir / "cluster.toml", cluster.work / "cluster.toml")
-            (cluster.dir / "n4" / "raftd.toml").write_text(
-                (cluster.dir / "n4" / "raftd.toml").read_text().replace("../cluster.toml", "../../cluster.toml"))
+            settings = cluster.dir / "n4/raftd.toml"
+            settings.write_text(settings.read_text().replace("../cluster.toml", f"{cluster.work}/cluster.toml"))
             (cluster.work / "n4").symlink_to(cluster.dir / "n4")
             raftctl("--cluster", cluster.work, "start", "--wait", "none")
             cluster.names.append("n4")
