@@ -110,6 +110,7 @@ class Copy(unittest.TestCase):
 
     def relay(self, target, hides_cluster=False, is_late=False):
         server = self.enterContext(http.server.ThreadingHTTPServer(("127.0.0.1", 0), Relay))
+        server.socket.listen(64)  # With the default backlog of 5, a burst of connections makes the relay look dead.
         server.target, server.hides_cluster, server.paths = target, hides_cluster, []
         server.url, server.is_released = f"http://127.0.0.1:{server.server_port}", threading.Event()
         if not is_late:
