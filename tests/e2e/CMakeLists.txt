@@ -19,7 +19,7 @@ set(need_proxies proxy)
 set(need_pytest python_fixture.long)
 set(need_s3 s3_follow s3_kill)
 set(need_shells completion.long)
-set(need_strace run.long)
+set(need_strace member_mistakes.long run.long)
 
 # Makes the requests of e2e.interfaces through the C++ client.
 add_executable(client_driver gateway/client_driver.cpp)

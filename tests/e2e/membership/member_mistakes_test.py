@@ -365,12 +365,14 @@ class Add(unittest.TestCase):
 
     @long_tier
     def test_no_daemon_is_started_if_the_file_cannot_be_written(self):
+        if not shutil.which("strace") or subprocess.run(["strace", "true"], capture_output=True).returncode != 0:
+            self.skipTest("NOT TESTED: a failed write of cluster.toml (needs strace)")
         with Cluster(1) as cluster:
-            file, limit = cluster.dir / "cluster.toml", 3 << 20  # only cluster.toml exceeds this limit
-            file.write_text(file.read_text() + "#" * limit + "\n")
+            file = cluster.dir / "cluster.toml"
+            strace = ["strace", "-o", "/dev/null", "-P", file, "-e", "inject=/^rename:error=EIO"]
             words = ["member", "add", "n2", "--local", "--http", "off"]
-            done = subprocess.run(["prlimit", f"--fsize={limit}", "raftctl", *words], cwd=cluster.dir, env=ENVIRONMENT,
-                                  text=True, capture_output=True, timeout=TIMEOUT, check=False)
+            done = subprocess.run([*strace, "raftctl", *words], cwd=cluster.dir, env=ENVIRONMENT, text=True,
+                                  capture_output=True, timeout=TIMEOUT, check=False)
             self.assertEqual(done.returncode, 1, done.stderr)
             self.assertIn(f"cannot write {file}", done.stderr)
             self.assertNotIn("n2 started", done.stderr)
