@@ -27,8 +27,10 @@ function(raftd_add_test name tier)
 
     # The timeout only stops a test that hangs. In a large tier, a low-priority test may wait a long time for the CPU.
     set(timeout 600)
-    if(NOT fast IN_LIST labels)
+    if(tier STREQUAL ci)
         set(timeout 3000)
+    elseif(tier STREQUAL long)
+        set(timeout 7200)
     endif()
     if(RAFTD_COVERAGE OR RAFTD_SANITIZE)
         math(EXPR timeout "${timeout} * 6")

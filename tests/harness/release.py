@@ -47,7 +47,8 @@ class Release:
             build, finished = self.source / "build-dev", self.source / "finished"
             subprocess.run(["cmake", "--preset", "dev", "-DRAFTD_TESTS=OFF", "-DRAFTD_CCACHE=OFF"], cwd=self.source,
                            check=True)
-            subprocess.run(["ninja", "-C", build, f"-j{len(os.sched_getaffinity(0))}", *NAMES], check=True)
+            # At normal priority, the compilers would starve the simulations that run next to them.
+            subprocess.run(["nice", "ninja", "-C", build, f"-j{len(os.sched_getaffinity(0))}", *NAMES], check=True)
 
             finished.mkdir()
             for name in NAMES:

@@ -61,7 +61,7 @@ set_tests_properties(install.pip install.npm install.subproject PROPERTIES
     ENVIRONMENT "PYTHONPATH=${PROJECT_SOURCE_DIR};RAFTD_BUILD=${PROJECT_BINARY_DIR}")
 
 raftd_add_test(install.newest long START_EARLY NEEDS clients newest
-    COMMAND ${python} ${here}/newest_test.py ${PROJECT_BINARY_DIR}/newest PROPERTIES TIMEOUT 7200)
+    COMMAND ${python} ${here}/newest_test.py ${PROJECT_BINARY_DIR}/newest)
 
 # These tests run scripts/package on the current preset.
 string(REPLACE ${PROJECT_SOURCE_DIR}/build- "" preset ${PROJECT_BINARY_DIR})
