@@ -20,6 +20,10 @@ struct HttpFailure : HttpError {
     /// Uses the default status. A position beyond the end gets the same status as a read of that position.
     HttpFailure(const Error& cause);  // NOLINT(google-explicit-constructor)
 };
+/// Newer versions of Boost need this function to compile `*` on a result. TRY never applies `*` to a failure.
+[[noreturn]] inline void throw_exception_from_error(const HttpFailure&, const boost::source_location&) {
+    UNREACHABLE();
+}
 /// The result of a route: either it has responded, or the handler responds with the failure.
 using Served = boost::system::result<void, HttpFailure>;
 

@@ -8,6 +8,10 @@
 #include "gateway/kafka/task.h"
 
 namespace raftd::gateway::kafka {
+
+/// Newer versions of Boost need this function to compile `*` on a result. TRY never applies `*` to a failure.
+[[noreturn]] inline void throw_exception_from_error(const Failure&, const boost::source_location&) { UNREACHABLE(); }
+
 namespace {
 
 /// The largest encoding of a result, apart from its name and its settings.
