@@ -221,7 +221,7 @@ class Hints(unittest.TestCase):
                                ("checkpoint get --name app state", 7),
                                ("cursor delete -- '-a b'", 2), ("debug bundle there.tar", 7), ("events nope", 6),
                                ("tail --data base64", 2), ("help backup", 2), ("help nonsense", 2),
-                               ("append --producer job --resume -- other", 2), ("append --expect-lsn 9 'x y'", 7),
+                               ("append --producer job --resume -- other", 2), ("append --expect-lsn 66 'x y'", 7),
                                ("get 66 --data text", 2), ("verify --from 900", 6), ("tail --since 1h", 2),
                                ("cursor set far 900", 6), ("snapshot verify cluster.toml", 2),
                                ("cursor set -x 68", 2), ("cursor get -x", 2), ("cursor set --hold -- -x 900", 6)):
