@@ -11,6 +11,8 @@ const kTones = {healthy: ["good", "✓"], degraded: ["warn", "!"], unavailable: 
 
 /** @type {Finding[]} */
 let findings = [];
+/** A sole gateway is this page's own, even behind a proxy, unless the page's own has been removed from the list. */
+let hasSeenSeveralGateways = false;
 
 /** @param {{findings: Finding[], notes?: Finding[]}} why */
 export function setFindings(why) {
@@ -41,15 +43,14 @@ function renderFindings() {
     element("ol", {}, ...others.map((nodes) => element("li", {}, ...nodes))))];
 }
 
-/** The gateway of a removed member stops before it reports the removal, so only another gateway knows what to do. */
+/** The gateway of a removed member may stop before it reports the removal, so only another one knows what to do. */
 function renderStaleness() {
-  const gateways = cluster.status?.gateways ?? [];
+  const links = (cluster.status?.gateways ?? []).filter(isOtherGateway).map(gatewayLink);
   const message = element("p", {}, "The data on this page is stale. Updates resume when the gateway sends them again.");
   const advice = connection.isReachable ? []
     : renderHint("raftctl start restarts the gateway, unless its member was removed", []);
-  if (gateways.length < 2) return [message, ...advice];
+  if (!hasSeenSeveralGateways || links.length === 0) return [message, ...advice];
 
-  const links = gateways.filter(isOtherGateway).map(gatewayLink);
   return [message, element("p", {class: "links"}, "Another gateway shows the state and what to do:", ...links),
     ...advice.map((step) => element("details", {}, element("summary", {}, "If no gateway responds"), step))];
 }
@@ -66,6 +67,7 @@ export function showPageState(sign, title, details, tone) {
 
 export function showHeadline() {
   const {status} = cluster, box = $("#findings");
+  hasSeenSeveralGateways ||= (status?.gateways?.length ?? 0) > 1;
   for (const id of ["#content", "#summary"]) $(id).classList.toggle("old", isStale());
   box.hidden = !isStale() && findings.length === 0;
   box.classList.toggle("blocks", !isStale() && Boolean(findings[0]?.blocks));

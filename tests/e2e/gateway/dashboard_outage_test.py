@@ -4,7 +4,7 @@ members are added and removed, and after its token is revoked."""
 import signal
 import time
 
-from tests.harness.cluster import BASE_PORT, IMPATIENT, Cluster, main
+from tests.harness.cluster import BASE_PORT, IMPATIENT, Cluster, main, raftctl
 from tests.harness.dashboard import EVENTS, IS_OPEN, RECORDS, STATE, PageTest
 from tests.harness.tiers import long_tier
 
@@ -100,7 +100,11 @@ class Membership(PageTest):
     def test_the_page_of_a_removed_member_links_to_the_other_gateways(self):
         self.open(Cluster(3, gateways=2))
         self.wait_for_text("#gateways", "n2")
-        self.cluster.run("member", "remove", "n1", "--yes")
+        # From outside the cluster's directory, the removal stops nothing, so the page sees the shorter list.
+        raftctl("--endpoint", f"127.0.0.1:{BASE_PORT + 101}", "member", "remove", "n1", "--yes",
+                cwd=self.cluster.dir.parent)
+        self.wait_for_rows("gateways", [0], [["n2"]])
+        self.cluster.run("stop", "n1")
         self.wait_for_text("#findings", "stale")
         self.assertNotIn("raftctl start", self.text("#findings"))
         self.click("#findings a")
