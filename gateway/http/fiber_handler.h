@@ -4,6 +4,7 @@
 // Read next: control_handler.cpp and checkpoint_handler.cpp, which have most of these routes.
 #pragma once
 
+#include "base/check.h"
 #include "client/operations.h"
 #include "gateway/backend/append_queue.h"
 #include "gateway/backend/caller_requests.h"
