@@ -172,6 +172,9 @@ private:
             EXPECT_EQ(io::read_file(files, path + "/raftd.toml", 10'000, text).error, 0);
             EXPECT_TRUE(text.find("name = \"m") != std::string::npos && text.ends_with('\n')) << path;
             EXPECT_EQ(text.find('\0'), std::string::npos) << path;
+            std::string origin;
+            EXPECT_EQ(io::read_file(files, path + "/data/origin", 10'000, origin).error, 0);
+            EXPECT_TRUE(origin.ends_with('\n') && origin.find('\0') == std::string::npos) << path;
             expect_member(files, path + "/data");
         }
         return true;

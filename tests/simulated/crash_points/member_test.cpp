@@ -198,8 +198,11 @@ TEST(CrashMember, InstallSurvivesPowerLoss) { run_crash_script(install_script())
 /// Returns true if no durability guarantee depends on the sync. That applies to the log's optional syncs (see
 /// log_test.cpp), the directory sync after renaming a fetched file (the sync for CURRENT covers the rename),
 /// the record of a download in progress, removals, and startup syncs of data that is already durable. The
-/// second copy in `boots` matters only when the first copy is overwritten.
+/// second copy in `boots` matters only when the first copy is overwritten. A member rebuilds a run of the key index
+/// that is missing or torn.
 bool is_redundant_sync(const SyncCall& sync) {
+    if (sync.previous_path.find("/keys") != std::string::npos && sync.previous_op != sim::DiskOp::remove)
+        return sync.path.find("/keys") != std::string::npos || sync.previous_op == sim::DiskOp::make_dir;
     if (sync.path.find("/wal") != std::string::npos) {
         const bool group = sync.previous_op == sim::DiskOp::write && sync.previous_path == sync.path &&
                            sync.offset >= 8192 && sync.bytes % 4096 == 0;
