@@ -107,14 +107,16 @@ Result<int> write_move_file(const LocatedCluster& cluster, const LocalMember& lo
     return descriptor;
 }
 
-/// Runs `raftctl start` for the member `name`, which prints only its errors. Returns true if that succeeds.
+/// Runs `raftctl start` for the member `name`, which prints only its errors. Returns true if the member has started,
+/// even if its gateway is down.
 bool start_quietly(const Context& context, const LocatedCluster& cluster, const std::string& name) {
     Context quiet = context;
     quiet.output = Context().output;  // the caller prints the only JSON document
     quiet.quiet = true;
     quiet.cluster = cluster.file;
     quiet.endpoints.clear();
-    return quiet.raftctl->run(quiet, {"start", name, "--wait", "ready"}) == to_exit_code(Errc::ok);
+    const ExitCode code = quiet.raftctl->run(quiet, {"start", name, "--wait", "ready"});
+    return code == to_exit_code(Errc::ok) || code == to_exit_code(Errc::degraded);
 }
 
 /// Starts `local` at its addresses in `moved`. Returns true if the start succeeds.

@@ -165,6 +165,16 @@ class Readdress(unittest.TestCase):
             self.assertIn(f"the gateway cannot listen: {new} is in use", done.stderr)
             self.assertTrue(is_listening(old))
 
+    @long_tier
+    def test_member_moves_although_its_gateway_cannot_start(self):
+        with Cluster(1, start=False) as cluster:
+            with occupy(tomllib.loads((cluster.dir / "cluster.toml").read_text())["member"][0]["http"]):
+                cluster.run("start", check=10)
+                new = shifted(members(cluster)["n1"]["peer"], 30)
+                done = cluster.run("member", "set", "n1", "--peer", new)
+            self.assertIn("its gateway is down", done.stderr)
+            self.assertEqual(members(cluster)["n1"]["peer"], new)
+
 
 if __name__ == "__main__":
     main()
