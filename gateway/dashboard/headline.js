@@ -11,8 +11,8 @@ const kTones = {healthy: ["good", "✓"], degraded: ["warn", "!"], unavailable: 
 
 /** @type {Finding[]} */
 let findings = [];
-/** A sole gateway is this page's own, even behind a proxy, unless the page's own has been removed from the list. */
-let hasSeenSeveralGateways = false;
+/** True once the page has found its own address among the gateways. Behind a proxy, a sole one may be its own. */
+let knowsOwnGateway = false;
 
 /** @param {{findings: Finding[], notes?: Finding[]}} why */
 export function setFindings(why) {
@@ -49,7 +49,7 @@ function renderStaleness() {
   const message = element("p", {}, "The data on this page is stale. Updates resume when the gateway sends them again.");
   const advice = connection.isReachable ? []
     : renderHint("raftctl start restarts the gateway, unless its member was removed", []);
-  if (!hasSeenSeveralGateways || links.length === 0) return [message, ...advice];
+  if (links.length < (knowsOwnGateway ? 1 : 2)) return [message, ...advice];
 
   return [message, element("p", {class: "links"}, "Another gateway shows the state and what to do:", ...links),
     ...advice.map((step) => element("details", {}, element("summary", {}, "If no gateway responds"), step))];
@@ -67,7 +67,7 @@ export function showPageState(sign, title, details, tone) {
 
 export function showHeadline() {
   const {status} = cluster, box = $("#findings");
-  hasSeenSeveralGateways ||= (status?.gateways?.length ?? 0) > 1;
+  knowsOwnGateway ||= !(status?.gateways ?? []).every(isOtherGateway);
   for (const id of ["#content", "#summary"]) $(id).classList.toggle("old", isStale());
   box.hidden = !isStale() && findings.length === 0;
   box.classList.toggle("blocks", !isStale() && Boolean(findings[0]?.blocks));

@@ -105,6 +105,27 @@ class Membership(PageTest):
                 cwd=self.cluster.dir.parent)
         self.wait_for_rows("gateways", [0], [["n2"]])
         self.cluster.run("stop", "n1")
+        self.follow_link_to_n2()
+
+    def test_the_page_links_to_the_other_gateways_if_its_own_stops_before_the_removal(self):
+        self.open(Cluster(3, gateways=2))
+        self.wait_for_text("#gateways", "n2")
+        self.cluster.run("stop", "n1")
+        self.cluster.run("member", "remove", "n1", "--yes")
+        self.follow_link_to_n2()
+
+    def test_the_page_does_not_link_to_its_own_gateway_under_another_name(self):
+        self.open(Cluster(3, gateways=2))
+        self.url = self.url.replace("127.0.0.1", "localhost")
+        self.reload()
+        self.wait_for_text("#gateways", "n2")
+        self.cluster.run("member", "remove", "n2", "--yes")
+        self.wait_for_rows("gateways", [0], [["n1"]])
+        self.cluster.run("stop", "n1")
+        self.wait_for_text("#findings", "stale")
+        self.assertNotIn("Another gateway", self.text("#findings"))
+
+    def follow_link_to_n2(self):
         self.wait_for_text("#findings", "stale")
         self.assertNotIn("raftctl start", self.text("#findings"))
         self.click("#findings a")
