@@ -107,17 +107,14 @@ class _Supervisor:
             self._run("init", directory, "--nodes", members, "--base-port", random.choice(_BASE_PORTS))
 
             try:
-                started, warnings = self._run("start", "--cluster", directory, "--wait", "ready")
-                if len(started["http"]) == members:
-                    return started["http"][0]
-                failure = f"a gateway did not start: {warnings}"  # For raftctl, that is only a warning.
+                return self._run("start", "--cluster", directory, "--wait", "ready")["http"][0]
             except _CommandFailed as error:
                 failure = str(error)
             _kill_descendants()
         raise _CommandFailed(failure)
 
     def _run(self, *arguments):
-        """Runs raftctl, and returns its JSON document and its warnings."""
+        """Runs raftctl, and returns its JSON document."""
         command = [self._program, *map(str, arguments), "-o", "json", "--timeout", f"{round(self._timeout * 1000)}ms"]
         output_file, errors_file = self._work / "output", self._work / "errors"
         with output_file.open("w") as output, errors_file.open("w") as errors:
@@ -134,7 +131,7 @@ class _Supervisor:
         if process.returncode != 0:
             raise _CommandFailed(f"raftctl {arguments[0]} exited with code {process.returncode}: "
                                  f"{_describe_error(output)}\n{errors}".strip())
-        return json.loads(output), errors
+        return json.loads(output)
 
 
 def _describe_error(output):
