@@ -452,8 +452,7 @@ Flag add_format_flags(Command& command, AppendFlags& options) {
     command.add_string("--key-separator SEP", options.key_separator, "the part of each record before SEP is its key")
         .excludes(key);
     command.add_string("--header NAME=VALUE", options.headers, "give each record this header; may be repeated");
-    command.add_flag("--tombstone", options.tombstone, "append a record that deletes --key in a compacted topic")
-        .needs(key);
+    command.add_flag("--tombstone", options.tombstone, "append a record that deletes --key").needs(key);
     return key;
 }
 
