@@ -315,6 +315,7 @@ TEST_F(ClientApi, EmptyBatchIsRefusedInSubmissionOrder) {
     EXPECT_EQ(results[1].ticket, empty);
     EXPECT_EQ(results[1].outcome, Outcome::refused);
     EXPECT_EQ(results[1].error->code, Errc::bad_input);
+    EXPECT_TRUE(results[1].error->message.starts_with("a batch must have at least one record"));
     EXPECT_EQ(results[2].ticket, after);
     EXPECT_EQ(cluster.log().records(), (Strings{"one", "two"}));
 }
