@@ -67,8 +67,7 @@ Result<std::vector<LocalMember>> check_restartable(const Context& context, const
         if (options.rolling) TRY_VOID(check_ready_to_start({member}, running));
     }
     TRY_VOID(check_ready_to_start(members, running));
-    for (const LocalMember& member : members)
-        if (has_running_gateway(member)) TRY_VOID(check_gateway_settings(member.dir, member.spec));
+    for (const LocalMember& member : members) TRY_VOID(check_gateway_can_restart(member));
 
     if (options.nodes.empty()) warn_of_skipped_members(context, survey);
     return members;

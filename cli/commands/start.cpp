@@ -18,7 +18,6 @@
 #include "cli/local/launch.h"
 #include "cli/local/plans.h"
 #include "cli/local/preflight.h"
-#include "cli/local/supervision.h"
 #include "cli/membership/cluster_file.h"
 #include "cli/tls/tls_files.h"
 #include "conf/config_index.h"
@@ -359,10 +358,10 @@ Report fail_if_gateway_is_down(Report report, const PreparedStart& start, const 
                                StartWait wait_mode) {
     for (const LocalMember& member : start.plan.members) {
         if (!conf::has_gateway(member.spec)) continue;
-        // A gateway may be waiting for its address, and `raftctl run` starts its gateway after a delay.
+        // A running gateway may be waiting for its address.
         const bool is_ready =
             wait_mode == StartWait::none || std::ranges::count(gateways.members, member.spec.name) != 0;
-        if (is_ready && (is_gateway_running(member) || is_supervised(member.dir))) continue;
+        if (is_ready && is_gateway_running(member)) continue;
         return report.fail(
             error(Errc::degraded, member.spec.name + " is running, but its gateway is down", "raftctl why"),
             Formats::all);

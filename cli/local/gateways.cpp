@@ -157,13 +157,29 @@ Result<std::vector<std::string>> prepare_gateway(const Context& context, const L
     return std::vector<std::string>{program, "--config", member.config_file()};
 }
 
+/// Returns an error with `message`. If an address of the gateway is unusable, the hint says how to change it.
+Error gateway_start_error(const LocatedCluster& cluster, const LocalMember& member, std::string message) {
+    const auto checked = check_gateway_addresses(cluster, member.spec);
+    return error(Errc::failed, std::move(message), checked ? "" : checked.error().hint);
+}
+
+/// Waits for `raftctl run`, which starts a missing gateway at its next check.
+Result<void> wait_for_supervised_gateway(const LocatedCluster& cluster, const LocalMember& member,
+                                         const Deadline& deadline) {
+    while (deadline.wait_to_poll(kGatewayPollInterval))
+        if (actual_listener_address(member, conf::kHttpKey) == member.spec.http) return {};
+    if (is_interrupted()) return error(Errc::failed, "interrupted");
+    return gateway_start_error(cluster, member, "is not listening; the output of raftctl run has the reason");
+}
+
 /// Starts or restarts the member's gateway, and returns once it listens.
 Result<void> start_gateway(const Context& context, const LocatedCluster& cluster, const LocalMember& member) {
     TRY(args, prepare_gateway(context, cluster, member));
-    if (is_supervised(member.dir)) return {};  // `raftctl run` starts the new process
+    const Duration timeout = std::max(kGatewayStartTimeout, context.timeout);
+    if (is_supervised(member.dir)) return wait_for_supervised_gateway(cluster, member, Deadline(timeout));
     TRY(launched, launch(context, std::move(args), gateway_of(member)));
 
-    const Deadline deadline(std::max(kGatewayStartTimeout, context.timeout));
+    const Deadline deadline(timeout);
     while (true) {
         poll_exit(launched);
         const std::vector<std::string> lines = read_log_since_launch(launched, kGatewayLogLines);
@@ -180,7 +196,7 @@ Result<void> start_gateway(const Context& context, const LocatedCluster& cluster
 
         std::string text = launched.exit_code ? "exited immediately" : "is not listening yet";
         for (const std::string& line : lines) text += "\n    " + escape_unprintable(line);
-        return error(Errc::failed, text);
+        return gateway_start_error(cluster, member, text);
     }
 }
 
@@ -364,6 +380,11 @@ Result<void> check_gateway_addresses(const LocatedCluster& cluster, const conf::
         if (key.value_or_off(member) != conf::kListenerOff)
             TRY_VOID(check_gateway_address(cluster, member, key, member.*key.address));
     return {};
+}
+
+Result<void> check_gateway_can_restart(const LocalMember& member) {
+    if (!conf::has_gateway(member.spec) || !is_gateway_running(member)) return {};
+    return check_gateway_settings(member.dir, member.spec);
 }
 
 Result<void> check_gateway_settings(const std::string& member_dir, const conf::MemberSpec& member) {

@@ -61,6 +61,8 @@ Result<void> check_gateway_address(const LocatedCluster& cluster, const conf::Me
                                    const conf::ListenerKey& key, const std::string& address);
 /// Calls check_gateway_address() for each listener that `member` has in cluster.toml, and returns the first error.
 Result<void> check_gateway_addresses(const LocatedCluster& cluster, const conf::MemberSpec& member);
+/// Fails if the member's gateway is running, but its settings would keep it from starting again.
+Result<void> check_gateway_can_restart(const LocalMember& member);
 /// Checks that the gateway.toml in `member_dir`, if there is one, suits `member` and the member's raftd.toml.
 Result<void> check_gateway_settings(const std::string& member_dir, const conf::MemberSpec& member);
 

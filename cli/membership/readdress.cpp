@@ -157,6 +157,7 @@ Result<void> check_new_addresses(const LocatedCluster& cluster, const pb::Member
         needed.insert(needed.end(), {member.peer, member.client});
         if (is_unchanged) continue;
 
+        if (local) TRY_VOID(check_gateway_can_restart(*local));
         TRY(settings, local ? conf::load_node_settings(local->config_file()) : predict_settings(cluster, list, member));
         const PlannedMember planned{member, settings,
                                     local ? visible_pid(find_process(daemon_of(*local))).value_or(0) : 0};

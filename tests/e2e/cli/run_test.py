@@ -739,6 +739,17 @@ class OwnFiles(RunTest):
         self.assertIn("is empty", one.refusal(7, INITIAL_MEMBERS=f"n1={member_address('n1')}"))
         self.assertFalse((one.dir / "n1/data").exists())
 
+    @long_tier
+    def test_start_fails_while_the_supervised_gateway_cannot_listen(self):
+        one = self.container("n1")
+        raftctl("init", one.dir, "--nodes", 1)
+        port = int(re.search(r'^http = ".*:(\d+)"', (one.dir / "cluster.toml").read_text(), re.M)[1])
+        with socket.create_server(("127.0.0.1", port)):
+            one.start().wait_for("live", "^live")
+            done = one.run("start", "-o", "json", "--timeout", "5s", check=10)
+        self.assertEqual(json.loads(done.stdout)["http"], [])
+        self.assertEqual(json.loads(one.run("start", "-o", "json").stdout)["http"], [f"http://127.0.0.1:{port}"])
+
 
 if __name__ == "__main__":
     main()

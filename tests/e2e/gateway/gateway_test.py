@@ -254,6 +254,7 @@ class Lifecycle(unittest.TestCase):
                 again = cluster.run("start", "--wait", "none", "-o", "json", check=10).stdout
             self.assertEqual(json.loads(again)["http"], [])
             self.assertIn("Address already in use", started)
+            self.assertIn("raftctl member set n1 --http HOST:PORT", started)
             self.assertRegex(started, "degraded: .*n1's gateway is down")
 
     def test_start_moves_gateway_to_new_address(self):

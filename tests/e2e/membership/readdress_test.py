@@ -175,6 +175,16 @@ class Readdress(unittest.TestCase):
             self.assertIn("its gateway is down", done.stderr)
             self.assertEqual(members(cluster)["n1"]["peer"], new)
 
+    @long_tier
+    def test_member_does_not_move_if_that_would_end_its_gateway(self):
+        with Cluster(1) as cluster:
+            before, pid = members(cluster), cluster.pid("n1")
+            (cluster.dir / "n1/gateway.toml").write_text("format = 1\nno_such_key = 1\n")
+            done = cluster.run("member", "set", "n1", "--peer", shifted(before["n1"]["peer"], 30), check=2)
+            self.assertIn("no_such_key", done.stderr)
+            self.assertEqual((members(cluster), cluster.pid("n1")), (before, pid))
+            cluster.run("status", "--check")
+
 
 if __name__ == "__main__":
     main()
