@@ -224,11 +224,11 @@ def measure_archives(options, member, work):
     def timed(title):
         return observe(rows, {title: (member.address, member.process.pid)})
 
-    def trim(title, before):
-        previous = read_log(member.log).get("archives_released")
+    def trim(title, before, event):
+        previous = read_log(member.log).get(event)
         with timed(title):
             member.ctl("trim", "--before", before, "--yes")
-            wait_until(member, lambda: read_log(member.log).get("archives_released") != previous)
+            wait_until(member, lambda: read_log(member.log).get(event) != previous)
 
     with timed("`status` and metrics"):
         member.ctl("status")
@@ -249,9 +249,9 @@ def measure_archives(options, member, work):
     with timed("Incremental backup"):
         member.ctl("snapshot", "save", "--into", work / "backup")
     measure_new_member(rows, member)
-    trim("Trimming a third of the archives", count // 3)
+    trim("Trimming a third of the archives", count // 3, "archives_released")
     member.ctl("retention", "set", "--topic", "rare", "--forever", "--yes")
-    trim("Trimming another third, with a rule that keeps the topic", 2 * count // 3)
+    trim("Trimming another third, with a rule that keeps the topic", 2 * count // 3, "cleaned")
     return {"archives": count, "manifest_bytes": manifest_bytes, "rows": rows}
 
 
