@@ -162,6 +162,10 @@ Result<Report> member_set(const Context& context, const MemberSetOptions& option
             member.http = options.http;
             member.kafka = options.kafka;
             TRY_VOID(check_listener_flags(cluster, *listed, member, conf::has_gateway(*listed)));
+            if (std::optional<LocalMember> local = find_local_member(cluster, options.name)) {
+                conf::copy_listeners(member, local->spec);
+                TRY_VOID(check_gateway_can_restart(*local));
+            }
         }
 
         if (options.priority >= 0) member.priority = static_cast<uint8_t>(options.priority);

@@ -166,8 +166,10 @@ Error gateway_start_error(const LocatedCluster& cluster, const LocalMember& memb
 /// Waits for `raftctl run`, which starts a missing gateway at its next check.
 Result<void> wait_for_supervised_gateway(const LocatedCluster& cluster, const LocalMember& member,
                                          const Deadline& deadline) {
+    // A gateway that cannot have its Kafka port also listens for HTTP, until it exits.
     while (deadline.wait_to_poll(kGatewayPollInterval))
-        if (actual_listener_address(member, conf::kHttpKey) == member.spec.http) return {};
+        if (actual_listener_address(member, conf::kHttpKey) == member.spec.http)
+            return check_gateway_addresses(cluster, member.spec);
     if (is_interrupted()) return error(Errc::failed, "interrupted");
     return gateway_start_error(cluster, member, "is not listening; the output of raftctl run has the reason");
 }

@@ -16,6 +16,7 @@
 #include "cli/local/ports.h"
 #include "cli/local/preflight.h"
 #include "cli/local/stop_members.h"
+#include "cli/local/supervision.h"
 #include "cli/membership/cluster_file.h"
 #include "cli/membership/placement.h"
 #include "conf/address_file.h"
@@ -181,6 +182,10 @@ Result<bool> restart_at_new_address(const Context& context, const LocatedCluster
                                     const conf::MemberSpec& member, bool is_last_attempt) {
     const std::optional<LocalMember> local = find_local_member(cluster, member.name);
     const bool is_running = is_member_running(*local);
+    if (is_supervised(local->dir))
+        return error(Errc::conflict, fmt::format("cannot restart {0} at a new address: raftctl run supervises {0}",
+                                                 member.name),
+                     "set the address in cluster.toml, restart that process, then: raftctl member apply");
 
     // The previous member was just restarted and may not have reconnected yet.
     const Deadline deadline(is_last_attempt ? kReconnectTimeout : Duration{});

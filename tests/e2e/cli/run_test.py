@@ -750,6 +750,35 @@ class OwnFiles(RunTest):
         self.assertEqual(json.loads(done.stdout)["http"], [])
         self.assertEqual(json.loads(one.run("start", "-o", "json").stdout)["http"], [f"http://127.0.0.1:{port}"])
 
+    @long_tier
+    def test_a_supervised_member_moves_only_when_its_supervisor_is_restarted(self):
+        one, new = self.container("n1"), member_address("n1", 30)
+        raftctl("init", one.dir, "--nodes", 1)
+        file = one.dir / "cluster.toml"
+        one.start().ready()
+        before, daemon = file.read_text(), one.pid("raftd")
+        self.assertIn("raftctl run supervises", one.run("member", "set", "n1", "--peer", new, check=7).stderr)
+        self.assertEqual((file.read_text(), one.pid("raftd")), (before, daemon))
+
+        file.write_text(re.sub(r"(?m)^peer = .*", f'peer = "{new}"', before))
+        one.stop()
+        one.start().ready()
+        one.run("member", "apply")
+        self.assertIn(new, one.run("member", "list").stdout)
+        self.assertIsNone(one.process.poll())
+
+    @long_tier
+    def test_a_supervised_gateway_without_its_kafka_port_is_not_advertised(self):
+        one = self.container("n1")
+        raftctl("init", one.dir, "--nodes", 1, "--kafka")
+        port = int(re.search(r'^kafka = ".*:(\d+)"', (one.dir / "cluster.toml").read_text(), re.M)[1])
+        with socket.create_server(("127.0.0.1", port)):
+            one.start().wait_for("live", "^live")
+            # The failing gateway holds its HTTP port only for a moment, so one attempt could miss it.
+            for _ in range(6):
+                done = one.run("start", "--wait", "ready", "--timeout", "5s", check=10)
+                self.assertNotIn("Kafka brokers", done.stderr)
+
 
 if __name__ == "__main__":
     main()

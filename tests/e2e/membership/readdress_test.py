@@ -180,8 +180,9 @@ class Readdress(unittest.TestCase):
         with Cluster(1) as cluster:
             before, pid = members(cluster), cluster.pid("n1")
             (cluster.dir / "n1/gateway.toml").write_text("format = 1\nno_such_key = 1\n")
-            done = cluster.run("member", "set", "n1", "--peer", shifted(before["n1"]["peer"], 30), check=2)
-            self.assertIn("no_such_key", done.stderr)
+            for flag in "--peer", "--http":
+                done = cluster.run("member", "set", "n1", flag, shifted(before["n1"]["peer"], 30), check=2)
+                self.assertIn("no_such_key", done.stderr)
             self.assertEqual((members(cluster), cluster.pid("n1")), (before, pid))
             cluster.run("status", "--check")
 
