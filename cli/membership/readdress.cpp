@@ -183,8 +183,8 @@ Result<bool> restart_at_new_address(const Context& context, const LocatedCluster
     const std::optional<LocalMember> local = find_local_member(cluster, member.name);
     const bool is_running = is_member_running(*local);
     if (is_supervised(local->dir))
-        return error(Errc::conflict, fmt::format("cannot restart {0} at a new address: raftctl run supervises {0}",
-                                                 member.name),
+        return error(Errc::conflict,
+                     fmt::format("cannot restart {0} at a new address: raftctl run supervises {0}", member.name),
                      "set the address in cluster.toml, restart that process, then: raftctl member apply");
 
     // The previous member was just restarted and may not have reconnected yet.
