@@ -147,8 +147,8 @@ class World:
             pairs += [(self.random.choice("abc"), None)] * (self.random.random() < 0.4)  # a tombstone
             batch = self.model.unread[pairs[0][1]] = Batch(topic or self.pick_topic(), pairs, self.cluster.offset_s)
             if ":" in batch.topic.name and not batch.topic.exists:  # A tenant may not add partitions.
-                self.admin("topic", "create", batch.topic.name)
-                batch.topic.exists = True
+                base, index = partition_of(batch.topic.name)
+                self.create_topics([name_of(base, each) for each in range(index + 1)])  # Partitions have no gaps.
             host = self.random.choice([*self.cluster.names, self.cluster.victim, self.cluster.victim]) or "n1"
             sending = self.pool.submit(self.cluster.append, via, host, self.tenant, batch.topic.name, pairs,
                                        not self.model.is_visible_to_kafka(batch.topic.name))
@@ -172,9 +172,10 @@ class World:
         until(lambda: self.append(topic, paddings) or len(topic.records) >= length,
               f"{topic.name} has {length} records")
 
-    def create_topics(self):
-        self.admin("topic", "create", *TOPICS[self.tenant])
-        for name in TOPICS[self.tenant]:
+    def create_topics(self, names=None):
+        names = names or TOPICS[self.tenant]
+        self.admin("topic", "create", *names)
+        for name in names:
             self.model.topics[name].exists = True
 
     def delete_topic(self):
