@@ -1,7 +1,7 @@
 cmake_minimum_required(VERSION 3.25)
-project(raftd VERSION 0.6.0 LANGUAGES C CXX)
+project(raftd VERSION 0.7.0 LANGUAGES C CXX)
 # The version that the programs and packages report. Between releases, it has the suffix -dev.
-set(RAFTD_VERSION ${PROJECT_VERSION})
+set(RAFTD_VERSION ${PROJECT_VERSION}-dev)
 
 include(CMakeDependentOption)
 cmake_dependent_option(RAFTD_TESTS "Build the tests" ON PROJECT_IS_TOP_LEVEL OFF)

@@ -33,7 +33,7 @@ HEALTHCHECK --interval=5s --timeout=10s --start-period=5m CMD ["raftctl", "probe
 ARG REVISION=
 LABEL org.opencontainers.image.title="raftd" \
       org.opencontainers.image.description="A Raft-replicated log with HTTP and Kafka gateways" \
-      org.opencontainers.image.version="0.6.0" \
+      org.opencontainers.image.version="0.7.0-dev" \
       org.opencontainers.image.licenses="MIT" \
       org.opencontainers.image.revision="$REVISION"
 ENTRYPOINT ["raftctl"]

@@ -65,10 +65,10 @@ if(PROJECT_BINARY_DIR STREQUAL ${PROJECT_SOURCE_DIR}/build-dev)
     raftd_add_test(script.fuzz long NEEDS clang COMMAND ${scripts}/fuzz ${alone})
 endif()
 
-# The programs in newer/ imitate a future version with feature level 7. They differ from the real programs in one object
+# The programs in newer/ imitate a future version with feature level 8. They differ from the real programs in one object
 # file.
 add_library(raftd_newer_features OBJECT ${PROJECT_SOURCE_DIR}/lib/base/features.cpp)
-target_compile_definitions(raftd_newer_features PRIVATE RAFTD_FEATURE_LEVEL=7)
+target_compile_definitions(raftd_newer_features PRIVATE RAFTD_FEATURE_LEVEL=8)
 target_link_libraries(raftd_newer_features PRIVATE raftd_base)
 foreach(program raftd raftctl raftgate)
     add_executable(${program}_newer $<TARGET_OBJECTS:${program}> $<TARGET_OBJECTS:raftd_newer_features>)

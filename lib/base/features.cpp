@@ -1,7 +1,7 @@
 #include "base/features.h"
 
 #ifndef RAFTD_FEATURE_LEVEL
-#define RAFTD_FEATURE_LEVEL 6  // version 0.6.0
+#define RAFTD_FEATURE_LEVEL 7  // version 0.7.0
 #endif
 
 namespace raftd {

@@ -13,7 +13,7 @@ namespace raftd {
 /// The feature level of version 0.4.0, which is the oldest version whose data this one can read.
 inline constexpr uint32_t kFirstFeatureLevel = 4;
 /// The feature level of the previous release, which is the oldest version that can run next to this one.
-inline constexpr uint32_t kPreviousFeatureLevel = 5;
+inline constexpr uint32_t kPreviousFeatureLevel = 6;
 
 /// Returns the highest feature level that this build supports. Tests simulate other versions by compiling
 /// features.cpp with a different RAFTD_FEATURE_LEVEL.

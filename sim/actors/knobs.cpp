@@ -444,7 +444,7 @@ void add_rivals(Random& random, Knobs& knobs) {
     load.atomic_share = random_chance(random, 0.5);
 
     if (random.chance(0.65)) return;
-    knobs.cluster.feature_level = kPreviousFeatureLevel;
+    knobs.cluster.feature_level = 5;  // the last level at which the cluster forgets how epochs have ended
     if (random.chance(0.7)) load.raise_after = random_below(random, knobs.length);
 }
 
@@ -512,7 +512,7 @@ void randomize_keys(Knobs& knobs, Profile profile, uint64_t seed) {
     if (random.chance(0.3)) limits.filter_bytes = random.below(512);
 
     if (knobs.cluster.feature_level != feature_level_max() || knobs.gateways || random.chance(0.8)) return;
-    knobs.cluster.feature_level = kPreviousFeatureLevel;
+    knobs.cluster.feature_level = 5;  // the last level without a key index
     load.raise_after = random_below(random, knobs.length * 2 / 3);
 }
 

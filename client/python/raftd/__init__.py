@@ -15,6 +15,6 @@ from ._log import Log
 from ._types import (Checkpoint, CheckpointData, Committed, Cursor, Erased, Error, NewRecord, Record, Refused, Remnant,
                      Retention, RetentionRule, Topic, TopicPolicy, Trimmed, Unknown)
 
-__version__ = "0.6.0"  # must match the version in the top-level CMakeLists.txt
+__version__ = "0.7.0.dev0"  # must match the version in the top-level CMakeLists.txt
 __all__ = ["AsyncLog", "Checkpoint", "CheckpointData", "Committed", "Cursor", "Erased", "Error", "Log", "NewRecord",
            "Record", "Refused", "Remnant", "Retention", "RetentionRule", "Topic", "TopicPolicy", "Trimmed", "Unknown"]

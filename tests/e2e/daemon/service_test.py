@@ -257,7 +257,7 @@ class Upgrade(unittest.TestCase):
             load.finish()
         self.assertEqual(load.unknown(), 0)
         verify(self.cluster, load.writers)
-        self.assertIn("feature level 7", self.raftctl("feature", "raise").stdout)
+        self.assertIn("feature level 8", self.raftctl("feature", "raise").stdout)
 
         self.install(BUILD)  # downgrade
         units[2].starts = []

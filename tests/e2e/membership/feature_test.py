@@ -14,7 +14,7 @@ from tests.harness.tiers import fast_tier
 
 NEWER = BUILD / "newer"
 TOO_NEW = 24
-NEXT = 7  # must match tests/CMakeLists.txt
+NEXT = 8  # must match tests/CMakeLists.txt
 
 
 class Mixed(Cluster):

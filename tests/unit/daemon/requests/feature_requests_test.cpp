@@ -25,7 +25,7 @@ TEST_F(FeatureRequestsTest, LiveOutdatedGatewayPreventsTheRaise) {
     ASSERT_TRUE(heartbeat(kPreviousFeatureLevel).has_gateway_lease());
     EXPECT_EQ(rpc("features {}").features().gateways(0).level_max(), kPreviousFeatureLevel);
     EXPECT_EQ(raise().features().level(), kPreviousFeatureLevel);
-    EXPECT_TRUE(is_error(raise(), Errc::conflict, "by gateway n1 (older version, level 5);"));
+    EXPECT_TRUE(is_error(raise(), Errc::conflict, "by gateway n1 (older version, level 6);"));
 
     harness.run_for(seconds(5));  // The lease expires.
     EXPECT_TRUE(raise().features().raised());
@@ -60,7 +60,7 @@ TEST_F(FeatureRequestsTest, OutdatedGatewayCannotRegisterBeforeTheRaiseIsApplied
     hold_acks(true);
     const uint32_t raising = post("raise_feature {}");
     run_turn();
-    const uint32_t registering = post("gateway_heartbeat { gateway { name: 'n1' incarnation: 1 } feature_level: 5 }");
+    const uint32_t registering = post("gateway_heartbeat { gateway { name: 'n1' incarnation: 1 } feature_level: 6 }");
     run_turn();
     hold_acks(false);
     EXPECT_TRUE(wait_for_response(raising).features().raised());

@@ -550,11 +550,11 @@ TEST_F(UnindexedKeyChecksTest, LeaderWithoutAnIndexRefusesEveryCheck) {
     EXPECT_EQ(expect_refused(identified(a, "id"), AppendCode::indexing, 1), 1u);
 }
 
-struct PreviousLevelKeyChecksTest : KeyChecksTest {
-    PreviousLevelKeyChecksTest() { harness.genesis.feature_level = kPreviousFeatureLevel; }
+struct Level5KeyChecksTest : KeyChecksTest {
+    Level5KeyChecksTest() { harness.genesis.feature_level = 5; }
 };
 
-TEST_F(PreviousLevelKeyChecksTest, RaiseEnablesChecksOfEarlierRecords) {
+TEST_F(Level5KeyChecksTest, RaiseEnablesChecksOfEarlierRecords) {
     const uint64_t version = commit(keyed(a, "k"));
     for (const AppendDraft& draft : {update(a, "k", version), identified(a, "id")})
         EXPECT_EQ(expect_refused(draft, AppendCode::needs_feature, 0), daemon::kKeyIndexLevel);
