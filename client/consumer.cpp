@@ -121,8 +121,6 @@ private:
                 else if (!append_start_)
                     append_start_ = next_;
             }
-            // The log ends with a whole append, whatever a member of an older version has said about the last record.
-            if (record && tail.is_caught_up()) append_start_.reset();
 
             next_ = tail.next_position().value_or(next_);
             reported_loss_ = tail.accepted_loss();

@@ -18,18 +18,6 @@
 namespace raftd::client {
 namespace {
 
-/// Fails with bare_name_error() if one of the topics `names` has partitions. Unlike TopicInfo::has_partitions, this
-/// also works with a leader of version 0.5.0.
-Result<void> check_unpartitioned(Leader& leader, std::vector<std::string> names) {
-    std::erase_if(names, [](const std::string& name) { return !can_have_partitions(name); });
-    if (names.empty()) return {};
-
-    TRY(response, leader.call(proto::serialize(make_topic_lookup(names, true)), Authority::program));
-    for (const pb::TopicInfo& topic : response.message->topics().topics())
-        if (base_name_of(topic.name()) != topic.name()) return bare_name_error(base_name_of(topic.name()));
-    return {};
-}
-
 Error unexpected_leader_error() {
     return error(Errc::failed, "a member sent an unexpected response", "compare the versions: raftctl version");
 }
@@ -240,16 +228,11 @@ Result<std::vector<TopicInfo>> delete_topics(Leader& leader, std::span<const std
     if (topics.empty()) return topics;
 
     pb::Request request;
-    std::vector<std::string> bare_names;
     for (const TopicInfo& topic : topics) {
         pb::TopicInfo& requested = *request.mutable_delete_topics()->add_topics();
         requested.set_id(raw(topic.id));
-        if (std::ranges::find(names, topic.name) == names.end()) continue;
-        requested.set_name(topic.name);
-        bare_names.push_back(topic.name);
+        if (std::ranges::find(names, topic.name) != names.end()) requested.set_name(topic.name);
     }
-    // A leader of version 0.5.0 ignores the names in the request, and would delete only partition 0.
-    TRY_VOID(check_unpartitioned(leader, std::move(bare_names)));
 
     const Result<LeaderResponse> response = leader.call(proto::serialize(request), Authority::caller);
     for (const TopicInfo& topic : topics) leader.borrow_session().topics().forget(topic.name, topic.id);

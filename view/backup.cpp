@@ -74,10 +74,9 @@ auto rank_backup(const BackupProgress& progress) {
 std::optional<BackupProgress> find_backup_progress(const ClusterView& view) {
     std::map<std::string, std::vector<BackupReport>> reports;  // by location
     for (const MemberView& member : view.members) {
-        if (!member.status || !member.status->has_backup()) continue;
-        const pb::Status::ContinuousBackup& backup = member.status->backup();
-        if (backup.locations().empty()) reports[""].push_back({*member.status, backup});
-        for (const auto& each : backup.locations()) reports[each.location()].push_back({*member.status, each});
+        if (!member.status) continue;
+        for (const auto& each : member.status->backup().locations())
+            reports[each.location()].push_back({*member.status, each});
     }
 
     std::optional<BackupProgress> worst;

@@ -67,12 +67,6 @@ std::optional<Error> explain_checked_refusal(const EncodedBatch& batch, const pr
             if (!key) return std::nullopt;
             return error(code, "the client certificate does not have the read permission for " + topic,
                          "a key condition needs the read permission");
-        case AppendCode::bad_batch:
-            // A member that knows the flags of the request says so, and then the request is really malformed.
-            if (item.lsn_first != 0) return std::nullopt;
-            receipt.refusal = Refusal::needs_feature;
-            return error(Errc::too_new, "the leader rejected " + feature + ", which needs feature level 6",
-                         "upgrade all members, and then run: raftctl feature raise");
         case AppendCode::needs_feature:
             return error(code, feature + " needs feature level 6, but the cluster has a lower one",
                          "raftctl feature raise");

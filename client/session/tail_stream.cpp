@@ -353,7 +353,6 @@ void TailStream::on_frame(io::ConnId conn, io::Frame& frame, Instant now) {
 
 void TailStream::note_progress(Instant now) {
     progress_.invalid_frames = 0;
-    progress_.key_refusals = 0;
     failover_.backoff.reset();
     failover_.needs_leader = false;
     progress_.at = now;
@@ -466,14 +465,7 @@ void TailStream::on_end(ByteView payload, Instant now) {
                              " ms behind: it is lagging, or no leader responded in time");
         case TailCode::busy: return retry(now, Errc::unavailable, name + " is busy: too many tail streams");
 
-        case TailCode::bad_request:
-            if (!scope().record_key()) return finish(error(Errc::bad_input, name + " refused the request"));
-            // The member does not know the flag. Every second attempt may go to a preferred member.
-            retry(now, Errc::unavailable, name + " is too old to read by key");
-            progress_.last_error->hint = "upgrade the members";
-            ++progress_.key_refusals;
-            if (progress_.key_refusals > 2 * pool_.links().size()) finish(progress_.last_error);
-            return;
+        case TailCode::bad_request: return finish(error(Errc::bad_input, name + " refused the request"));
         case TailCode::denied:
             return finish(
                 error(Errc::denied,

@@ -180,7 +180,6 @@ private:
         bool has_reached_member = false;       // a stream was opened, or a lookup that may wait was sent
         uint32_t invalid_frames = 0;           // since the last valid entries
         Instant corrupt_since = kDistantPast;  // every member tried since then has reported corruption
-        uint32_t key_refusals = 0;             // members that cannot read by key, since the last progress
         std::optional<Error> last_error;       // why the latest stream failed
     };
     /// The point after the last received entry, at which the next stream continues.

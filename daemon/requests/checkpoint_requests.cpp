@@ -45,10 +45,8 @@ void CheckpointRequests::handle_put(const Requester& from, const pb::Request& re
             clients_, from,
             error(Errc::bad_input, fmt::format("an encoded checkpoint chunk must be at most {} bytes", limit)));
 
-    // The clients of the previous release send no name, and must work until the feature level is raised.
-    if (!chunk.name().empty() || state_.feature_level() >= state::kOwnershipLevel)
-        if (const Result<void> valid = proto::check_checkpoint_name(chunk.name()); !valid)
-            return send_error(clients_, from, valid.error());
+    if (const Result<void> valid = proto::check_checkpoint_name(chunk.name()); !valid)
+        return send_error(clients_, from, valid.error());
 
     // The callback keeps only what identifies the checkpoint, so that the data is not held in memory twice.
     auto on_applied = [this, params = without_data(chunk)](const Requester& to, const state::ApplyResult& effects) {

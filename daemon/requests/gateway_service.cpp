@@ -51,18 +51,11 @@ bool is_valid_description(const GatewayInfo& row) {
     return row.incarnation() != 0 && row.ByteSizeLong() <= kGatewayInfoBytesMax && has_valid_listeners(row);
 }
 
-Result<void> check_tokens(const pb::ChangeTokens& params, uint32_t feature_level) {
+Result<void> check_tokens(const pb::ChangeTokens& params) {
     for (const pb::TokenInfo& token : params.put()) {
         const auto permissions = parse_permissions(token.permissions());
         if (!permissions || !conf::is_valid_token({token.name(), *permissions, token.hash()}))
             return error(Errc::bad_input, "a token has an invalid name, permission or hash");
-        // A gateway of the previous release would ignore the token.
-        if (permissions->monitor && feature_level < state::kOwnershipLevel)
-            return error(Errc::too_new,
-                         fmt::format("a token with the monitor permission requires feature level {}, but the cluster "
-                                     "has level {}",
-                                     state::kOwnershipLevel, feature_level),
-                         "upgrade all members and gateways, and run raftctl feature raise");
     }
     return {};
 }
@@ -516,7 +509,7 @@ void GatewayService::handle_list_tokens(const Requester& from, const pb::Request
 
 void GatewayService::handle_change_tokens(const Requester& from, const pb::Request& request) {
     if (!check_ready(from)) return;
-    if (const Result<void> valid = check_tokens(request.change_tokens(), state_.feature_level()); !valid)
+    if (const Result<void> valid = check_tokens(request.change_tokens()); !valid)
         return send_error(clients_, from, valid.error());
     if (const Result<void> valid = check_revoked_keys(request.change_tokens(), context_.options.settings.tls); !valid)
         return send_error(clients_, from, valid.error());

@@ -149,7 +149,7 @@ Error other_pattern_error(std::string_view name, std::string_view pattern) {
 Result<void> check_checkpoint_name(std::string_view name, std::string_view series) {
     if (!is_plain_name(name))
         return error(Errc::bad_input, "a checkpoint requires a name of 1 to 64 letters, digits, `-`, `_` and `.`",
-                     "pass your application's name, which needs a client of version 0.6.0 or later");
+                     "pass your application's name");
     if (series.empty() || series == name) return {};
     return error(Errc::conflict, Reason::other_checkpoint,
                  "the cluster's checkpoints have the name " + std::string(series) + ", not " + std::string(name),

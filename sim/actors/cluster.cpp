@@ -8,7 +8,6 @@
 #include "base/format.h"
 #include "io/lookups.h"
 #include "sim/actors/backup.h"
-#include "sim/actors/untied_election.h"
 #include "snapshot/incoming.h"
 #include "wal/offline.h"
 #include "wal/wal.h"
@@ -389,7 +388,6 @@ void Cluster::start_node(uint32_t number, Process& process) {
     Member& member = *members_[number];
     process.machine.after_turn = [this, number, &member, &process] {
         checker_.after_turn(number, *process.node);
-        if ((options_.untied_members >> (number % 64) & 1) != 0) imitate_untied_election(process.node->core());
         if (history_ != nullptr && history_->on_turn(kernel_.now(), number, process.node->core()))
             history_->set_committed_records(raw(checker_.committed_lsn_end()) - 1);
         count_recoveries(member, *process.node);

@@ -23,7 +23,6 @@ struct ClusterOptions {
     uint32_t members = 3;               // the initial number of members
     std::vector<uint8_t> priorities{};  // one per initial member; missing values are 0
     Duration heartbeat = milliseconds(100), election_timeout = seconds(1);
-    uint64_t untied_members = 0;  // if bit i is set, member i behaves as in untied_election.h
     uint64_t segment_bytes = 64u << 10;
     std::optional<uint64_t> first_segment_bytes{};  // if unset, all segments have segment_bytes
     uint64_t buffer_bytes = 256u << 10;

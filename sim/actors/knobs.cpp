@@ -213,7 +213,7 @@ void randomize_producer_names(Knobs& knobs, uint64_t seed) {
 /// Chooses whether hosts present certificates. Valid certificates must not change the behavior of a run.
 void randomize_tls(Knobs& knobs, uint64_t seed) { knobs.cluster.use_tls = Random(seed ^ 0x715).chance(0.5); }
 
-/// Puts the hosts of some runs a round trip of up to 300 ms apart, and lets some members not break ties in elections.
+/// Puts the hosts of some runs a round trip of up to 300 ms apart.
 void randomize_distance(Knobs& knobs, Profile profile, uint64_t seed) {
     Random random(seed ^ 0xd157a);
     const bool is_general = profile == Profile::swarm || profile == Profile::crash || profile == Profile::churn ||
@@ -221,7 +221,6 @@ void randomize_distance(Knobs& knobs, Profile profile, uint64_t seed) {
     if (!is_general || random.chance(0.8)) return;
 
     knobs.net.delay_min = random_time(random, milliseconds(10), milliseconds(150));
-    if (random.chance(0.4)) knobs.cluster.untied_members = random.next();
 }
 
 /// A burst has about 1,000 frames and an average run has 20,000, so only a few runs have a greedy client.
@@ -776,7 +775,6 @@ std::string Knobs::text() const {
     if (retention_bytes != 0) number("disk_bytes", static_cast<double>(cluster.disk_bytes));
 
     describe_links(net, number);
-    flag("untied", cluster.untied_members != 0);
     flag("[network]", network);
     if (network) describe_network(net, number);
     flag("[topology]", topology);

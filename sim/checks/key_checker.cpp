@@ -219,7 +219,7 @@ void KeyChecker::check_refusal(const Attempt& attempt, const KeyedAnswer& answer
         default: break;
     }
 
-    if (answer.needs_feature && append.is_checked() && !expects_corruption)
+    if (answer.needs_feature && append.is_checked())
         require(!history_.is_enabled(attempt.sent_at.index), "K1", CoveragePoint::key_needs_feature);
     if (answer.error.code == Errc::bad_input && !expects_corruption)
         fail_run("the valid {} was refused: {}", describe_attempt(attempt), answer.error.message);

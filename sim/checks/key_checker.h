@@ -94,8 +94,7 @@ public:
     void on_answer(Attempt& attempt, const KeyedAnswer& answer);
 
     const KeyHistory& history() const { return history_; }
-    /// If true, the network corrupts frames, so a member may refuse a valid append as malformed. A client takes
-    /// that for the answer of an older member.
+    /// If true, the network corrupts frames, so a member may refuse a valid append as malformed.
     bool expects_corruption = false;
 
 private:

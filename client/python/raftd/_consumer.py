@@ -151,9 +151,6 @@ class Consumer:
 
     def _commit_if_due(self, last):
         """Returns `last`, or the current end once a consumer that follows has passed `last`."""
-        if self._next == last + 1:  # An append ends there, whatever a member of an older version has said.
-            self._append_start = 0
-
         start = time.monotonic()
         if self._append_start or (self._next <= last and start < self._commit_at):
             return last

@@ -142,8 +142,8 @@ class TopicIds:
         self.remember(document["name"], document["id"])
         rule = parse_rule(document["rule"]) if document.get("rule") else None
         policy = _parse_policy(document["policy"]) if document.get("policy") else None
-        return Topic(document["name"], document["id"], document["next_position"], rule,
-                     *map(document.get, ("bytes", "last_write_ms", "first_position")), policy,
+        return Topic(document["name"], document["id"], document["next_position"], rule, document["bytes"],
+                     *map(document.get, ("last_write_ms", "first_position")), policy,
                      document.get("has_gaps", False),
                      name_of(text) != text if text else document.get("has_partitions", False))
 

@@ -199,7 +199,7 @@ class Topic:
         id: A number that is never reused, even if the topic is deleted and its name is reused.
         next_position: The position that the topic's next record would have received when this object was created.
         rule: The retention rule that applies to the topic, or None if no rule matches.
-        bytes: The approximate size of the available records, or None if the gateway is too old to report it.
+        bytes: The approximate size of the available records.
         last_write_ms: The time of the last append in milliseconds since the Unix epoch, or None if it is unknown.
         first_position: The oldest available position, or `next_position` if there is none. Only describe_topic() sets
             this attribute.
@@ -215,7 +215,7 @@ class Topic:
     id: int
     next_position: int
     rule: RetentionRule | None = dataclasses.field(default=None, compare=False)
-    bytes: int | None = dataclasses.field(default=None, compare=False)
+    bytes: int = dataclasses.field(default=0, compare=False)
     last_write_ms: int | None = dataclasses.field(default=None, compare=False)
     first_position: int | None = dataclasses.field(default=None, compare=False)
     policy: TopicPolicy | None = dataclasses.field(default=None, compare=False)
@@ -231,10 +231,9 @@ class Cursor:
         name: The cursor's name.
         lsn: The LSN of the next record to process, or None if the cursor belongs to a topic.
         has_hold: Whether the cursor keeps its unprocessed records from being trimmed.
-        lag_records: The number of records at or after the cursor, or None if the gateway is too old to report it.
-            For a pattern, this is an upper bound.
+        lag_records: The number of records at or after the cursor. For a pattern, this is an upper bound.
         lag_seconds: The age of the oldest unprocessed record, 0 if there is none, or None if the age is unknown.
-        is_trimmed: Whether unread records were trimmed or deleted, or None if the gateway is too old to report it.
+        is_trimmed: Whether unread records were trimmed or deleted.
         topic: The name of the cursor's topic, or its pattern, or None if the cursor belongs to the entire log.
         position: The position of the next record to process, or None unless the cursor belongs to a topic.
         accepted_loss: For the cursor of a pattern, the LSN before which its consumer accepts trimmed records.
@@ -244,9 +243,9 @@ class Cursor:
     name: str
     lsn: int | None
     has_hold: bool
-    lag_records: int | None
+    lag_records: int
     lag_seconds: float | None
-    is_trimmed: bool | None
+    is_trimmed: bool
     topic: str | None = None
     position: int | None = None
     accepted_loss: int | None = None

@@ -7,7 +7,6 @@
 #include "raft/recording.h"
 #include "raft/state.h"
 #include "raft/text.h"
-#include "sim/actors/untied_election.h"
 
 namespace raftd::raft::model {
 
@@ -285,7 +284,6 @@ void Machine::sync(std::vector<SentMessage>& out) {
 }
 
 void Machine::normalize() {
-    if (id_ == config_.untied) sim::imitate_untied_election(*core_);
     auto state = std::make_unique<Core::State>(core_->state());
     Core::State& s = *state;
     s.now = kNow;

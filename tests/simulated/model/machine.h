@@ -57,7 +57,6 @@ struct MachineConfig {
     Configuration genesis;
     bool slow_disk = false;                 // if true, writes stay volatile until a separate sync action
     std::vector<uint64_t> initial_entries;  // the length of each member's log at the start; empty if all logs are empty
-    NodeId untied{};                        // a member that does not break ties between pre-candidates, or 0
 };
 
 class Machine {

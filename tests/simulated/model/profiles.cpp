@@ -69,11 +69,10 @@ const Profile kProfiles[] = {
          use_pre_votes(b);
          b.terms = 2, b.entries = 2, b.messages = 2;
      }},
-    // Three members with equal logs compete, of which n3 does not break ties.
+    // Three members with equal logs compete.
     {"tie",
      [](Bounds& b) {
          use_pre_votes(b);
-         b.config.untied = NodeId{3};
          b.candidates = 3, b.terms = 2, b.entries = 1, b.messages = 3, b.crashes = 1;
      }},
     {"tie-five", elect_among_five},

@@ -3,13 +3,12 @@
 #include <gtest/gtest.h>
 
 #include "base/random.h"
-#include "sim/actors/untied_election.h"
 #include "tests/support/raft_cluster.h"
 
 namespace raftd::raft::test {
 namespace {
 
-enum class Twist { none, silent_leader, regions, unequal_logs, candidate_dies, one_way_candidate, some_untied, untied };
+enum class Twist { none, silent_leader, regions, unequal_logs, candidate_dies, one_way_candidate };
 
 /// A cluster whose leader dies. Each link has a round trip of about 150 ms and keeps its order.
 class Failover {
@@ -26,10 +25,6 @@ public:
         for (NodeId from : cluster_.ids())
             for (NodeId to : cluster_.ids()) cluster_.blocked_links.insert({from, to});
         cluster_.on_send = [this](const Packet& packet) { send(packet); };
-        cluster_.on_collect = [this](NodeId id, const Output&) {
-            if (twist_ == Twist::untied || (twist_ == Twist::some_untied && raw(id) % 2 == 1))
-                sim::imitate_untied_election(*cluster_.member(id).core);
-        };
         kill(leader);
     }
 
@@ -107,25 +102,21 @@ TEST(RaftDistantElection, TakesOneTermAndABoundedTime) {
         uint64_t size;
         Twist twist;
         int64_t limit_ms;
-        int splits_min, splits_max;  // of 40 elections
+        int splits_max;  // of 40 elections
     };
     // The news of the death, the random wait and two round trips take 485 ms. A silent leader, and each candidate that
-    // cannot win, add at most one election timeout. The last rows show that the tie-break is what avoids the splits.
+    // cannot win, add at most one election timeout.
     const Case cases[] = {
-        {3, Twist::none, 500, 0, 0},
-        {5, Twist::none, 500, 0, 0},
-        {3, Twist::unequal_logs, 500, 0, 0},
-        {5, Twist::unequal_logs, 500, 0, 0},
-        {3, Twist::regions, 1600, 0, 2},
-        {5, Twist::regions, 1600, 0, 2},
-        {3, Twist::silent_leader, 2400, 0, 0},
-        {5, Twist::silent_leader, 2400, 0, 2},
-        {5, Twist::candidate_dies, 1600, 0, 2},
-        {5, Twist::one_way_candidate, 3000, 0, 2},
-        {3, Twist::some_untied, 20'000, 0, 30},
-        {5, Twist::some_untied, 20'000, 0, 30},
-        {3, Twist::untied, 20'000, 30, 40},
-        {5, Twist::untied, 20'000, 15, 40},
+        {3, Twist::none, 500, 0},
+        {5, Twist::none, 500, 0},
+        {3, Twist::unequal_logs, 500, 0},
+        {5, Twist::unequal_logs, 500, 0},
+        {3, Twist::regions, 1600, 2},
+        {5, Twist::regions, 1600, 2},
+        {3, Twist::silent_leader, 2400, 0},
+        {5, Twist::silent_leader, 2400, 2},
+        {5, Twist::candidate_dies, 1600, 2},
+        {5, Twist::one_way_candidate, 3000, 2},
     };
     for (const Case& row : cases) {
         SCOPED_TRACE("row " + std::to_string(&row - cases));
@@ -135,7 +126,6 @@ TEST(RaftDistantElection, TakesOneTermAndABoundedTime) {
             EXPECT_NE(terms, 0u) << "no leader with seed " << seed;
             if (terms > 1) ++splits;
         }
-        EXPECT_GE(splits, row.splits_min);
         EXPECT_LE(splits, row.splits_max);
     }
 }

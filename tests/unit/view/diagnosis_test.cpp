@@ -124,9 +124,10 @@ MemberResponse with_backup(uint64_t id, const char* role, uint64_t commit, uint6
     pb::Status& status = *response.response->mutable_status();
     status.set_commit_index(commit);
     if (lsn == 0) return response;  // the member has restarted since the last report
-    status.mutable_backup()->set_lsn(lsn);
-    status.mutable_backup()->set_lag_ms(lag_ms);
-    status.mutable_backup()->set_evidence_age_ms(2000);
+    pb::Status::ContinuousBackup& backup = *status.mutable_backup()->add_locations();
+    backup.set_lsn(lsn);
+    backup.set_lag_ms(lag_ms);
+    backup.set_evidence_age_ms(2000);
     return response;
 }
 
@@ -147,9 +148,9 @@ TEST(BackupStatus, UsesTheBestInformationThatIsCertain) {
         EXPECT_EQ(line(responses), "backup: restorable up to LSN 2, lag unknown, checked 2 s ago\n");
 
     MemberResponse silent = with_backup(3, "follower", 9, 2, 0), failing = with_backup(1, "leader", 9, 5, 0);
-    silent.response->mutable_status()->mutable_backup()->clear_lsn();
-    silent.response->mutable_status()->mutable_backup()->set_is_silent(true);
-    failing.response->mutable_status()->mutable_backup()->set_problem("denied");
+    silent.response->mutable_status()->mutable_backup()->mutable_locations(0)->clear_lsn();
+    silent.response->mutable_status()->mutable_backup()->mutable_locations(0)->set_is_silent(true);
+    failing.response->mutable_status()->mutable_backup()->mutable_locations(0)->set_problem("denied");
     EXPECT_EQ(line({restarted, silent}),
               "backup: FAILING, with no confirmed point to restore: no saver has reported for more than two minutes\n");
     EXPECT_EQ(line({with_backup(1, "leader", 9, 5, 0), silent}),
@@ -192,7 +193,7 @@ TEST(BackupStatus, AppearsInJsonMetricsAndDiagnosis) {
            R"("backup":{"lsn":4,"lag_ms":null,"evidence_age_ms":2000,"problem":null})",
            "lsn 4;evidence_age_seconds 2;failing 0;", "");
     MemberResponse failing = status_from(1, "leader");
-    failing.response->mutable_status()->mutable_backup()->set_problem("denied");
+    failing.response->mutable_status()->mutable_backup()->add_locations()->set_problem("denied");
     expect(failing, R"("backup":{"lsn":null,"lag_ms":null,"evidence_age_ms":null,"problem":"denied"})", "failing 1;",
            "backup_failing");
 }
