@@ -64,7 +64,7 @@ uint64_t add_topic_obstacle(const state::State& state, const state::NamedTopic& 
         add_obstacle(erasure,
                      {proto::kObstacleCompactionOff, name,
                       fmt::format("topic {} is no longer compacted, and may keep superseded records", name),
-                      "compact the topic again, or run raftctl trim --erase, which does not cover these records"});
+                      "run raftctl trim --erase, which does not cover these records"});
         return proto::kWaitForOperatorMs;
     }
     if (state.topic_retention().is_paused()) {

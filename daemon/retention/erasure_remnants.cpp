@@ -10,6 +10,10 @@
 namespace raftd::daemon {
 namespace {
 
+// Compaction would remove these values too, but with them the history of every other key, so no hint advises it.
+constexpr char kOldValuesHint[] =
+    "such values remain until a trim or a limit removes them, together with all older records of the topic";
+
 /// Returns the kind of remnant in the topic with this floor and policy, or nullptr if it has none.
 const char* find_remnant_kind(const state::State& state, const state::TopicFloor& floor,
                               const state::TopicPolicy& policy) {
@@ -46,13 +50,13 @@ void describe_remnant(const state::State& state, const state::NamedTopic& topic,
     if (kind == proto::kObstacleCompactionOff) {
         remnant.set_message(fmt::format(
             "topic {} is no longer compacted, so it keeps its superseded values, even after a tombstone", topic.name));
-        remnant.set_hint("to erase those values, compact the topic again and run raftctl trim --erase");
+        remnant.set_hint(kOldValuesHint);
         return;
     }
     if (kind == proto::kRemnantNotCompacted) {
         remnant.set_message(
             fmt::format("topic {} is not compacted, so it keeps the values of any deleted keys", topic.name));
-        remnant.set_hint("to erase such values, give the topic a rule with --compact and erase again");
+        remnant.set_hint(kOldValuesHint);
         return;
     }
 

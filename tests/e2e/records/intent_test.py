@@ -69,12 +69,12 @@ class Intent(unittest.TestCase):
             self.assertEqual(self.http("GET", "/v1/records?format=lines" + query)[1].split(),
                              [str(number) for number in range(first, 26)])
 
-    @long_tier
     def test_an_erasure_names_the_values_and_backups_that_remain(self):
         self.log.append("secret", topic="t", key="ann")
         self.log.append(topic="t", key="ann", is_tombstone=True)
-        self.assertEqual([(remnant.kind, remnant.topic) for remnant in self.log.erase(wait=True).remnants],
-                         [("not_compacted", "t"), ("backups", "")])
+        remnants = self.log.erase(wait=True).remnants
+        self.assertEqual([(each.kind, each.topic) for each in remnants], [("not_compacted", "t"), ("backups", "")])
+        self.assertNotIn("compact", remnants[0].hint, "compaction would delete the histories of all other keys")
         self.assertRegex(self.run_line(f"trim --erase --timeout {TIMEOUT}s").stderr,
                          "topic t is not compacted, so it keeps the values.*\nexisting backups keep .* not restore")
 

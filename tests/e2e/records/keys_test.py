@@ -190,10 +190,12 @@ class Keys(unittest.TestCase):
         self.append("--key", "k", "SECRET")
         self.append("--key", "k", "--tombstone")
         self.rule("t", "--age", "30d", "--yes")
-        self.assertIn('"erased":false,"obstacles":[{"kind":"compaction_off","subject":"t"',
-                      self.run_(*erase_topic, check=7).stdout)
-        self.assertRegex(self.run_("trim", "--erase", "--timeout", "60s", "-q", "-o", "json").stderr,
-                         "topic t is no longer compacted, so it keeps its superseded values")
+        blocked = self.run_(*erase_topic, check=7).stdout
+        self.assertIn('"erased":false,"obstacles":[{"kind":"compaction_off","subject":"t"', blocked)
+        finished = self.run_("trim", "--erase", "--timeout", "60s", "-q", "-o", "json")
+        self.assertRegex(finished.stderr, "topic t is no longer compacted, so it keeps its superseded values")
+        # Compaction would delete the histories that all keys have gained since it was turned off.
+        self.assertNotRegex(blocked + finished.stdout + finished.stderr, "compact the|--compact")
         self.assertEqual(self.tail(), "SECRET\n\n")
 
         self.rule("t", "--compact", "--yes")
