@@ -57,7 +57,8 @@ class Release:
             finished.rename(self.programs)
 
 
-OLDEST = Release("0.4.0", "c1f1863c8521054770931b24239cdd237ad57fe9")
+LEVEL_4 = Release("0.4.0", "c1f1863c8521054770931b24239cdd237ad57fe9")
+LEVEL_5 = Release("0.5.0", "d0758cbc5c1bd8184b27680824f9b9cf19569467")
 PREVIOUS = Release("0.6.0", "8ba1175f5a7b24b0e9d64d9a6aa590d6e2763132")
 
 if __name__ == "__main__":

@@ -1,5 +1,5 @@
 """Tests keys and IDs with real processes (P17). Transfers among the keys of one topic (keyed_transfers.py) must keep
-their sum, overdraw no account and store each ID once. The previous release opens the accounts. After the upgrade, the
+their sum, overdraw no account and store each ID once. Version 0.5.0 opens the accounts. After the upgrade, the
 transfers go through kills, power losses, a full disk, compaction, an erasure, a damaged index, the replacement of a
 member and a restore. Without this test, a row that the index lost in one of these could let a false condition pass.
 
@@ -35,13 +35,13 @@ def list_lsns(acknowledged):
 @long_tier
 class KeyedTransfers(unittest.TestCase):
     def open_old_bank(self):
-        """Opens the accounts in a cluster of the previous release."""
+        """Opens the accounts in a cluster at feature level 5, which has no index of keys."""
         if reason := small_disk.mount_skip_reason() or (not REQUIRED and SKIP_REASON):
             self.skipTest(f"NOT TESTED: keys and IDs under faults ({reason})")
-        release.PREVIOUS.build()
+        release.LEVEL_5.build()
         hosts = self.enterContext(namespaces.Hosts(["n1", "n2", "n3"]))
 
-        with unittest.mock.patch.dict(ENVIRONMENT, PATH=f"{release.PREVIOUS.programs}:{os.environ['PATH']}"):
+        with unittest.mock.patch.dict(ENVIRONMENT, PATH=f"{release.LEVEL_5.programs}:{os.environ['PATH']}"):
             self.bank = bank = self.enterContext(Bank(hosts, IMAGE_MIB + ACCOUNTS // ACCOUNTS_PER_MIB))
             if not bank.open():
                 self.skipTest("NOT TESTED: keys and IDs under faults (cannot mount an ext4 image)")
@@ -50,9 +50,8 @@ class KeyedTransfers(unittest.TestCase):
                 bank.run("append", "--topic", topic, "--key-separator", "=", stdin=list_openings(ACCOUNTS))
 
     def upgrade(self):
-        for name in self.bank.names:
-            self.bank.run("stop", name)
-            self.bank.start(name)
+        self.bank.run("stop")
+        self.bank.start(*self.bank.names)
         early = self.bank.run("append", "--topic", HISTORY, "--id", "early", "x", check=False)
         self.assertIn("raftctl feature raise", early.stderr)
         until(lambda: self.bank.run("feature", "raise", check=False).returncode == 0, "the raise")

@@ -1,4 +1,4 @@
-"""Follows the documented rolling upgrade from the real programs of version 0.5.0, under load. Without this test, a
+"""Follows the documented rolling upgrade from the real programs of version 0.6.0, under load. Without this test, a
 changed message or format could break the upgrade, since the other tests run only programs from the current sources."""
 
 import collections
@@ -23,7 +23,7 @@ from tests.harness.saver import LOCATION, Saver, document
 from tests.harness.tiers import long_tier
 
 OLD, NEW = release.PREVIOUS.programs, BUILD
-OLD_LEVEL, NEW_LEVEL = 5, 6
+OLD_LEVEL, NEW_LEVEL = 6, 7
 RAFTD_TOO_NEW = 24
 STANDALONE = f"127.0.0.1:{BASE_PORT + 280}"
 # More than a member keeps in memory and in segments, so that a member that misses it needs a snapshot.
@@ -99,30 +99,13 @@ class RollingUpgrade(unittest.TestCase):
             version("topic", "delete", "customer", "--erase", "--yes", "--timeout", f"{TIMEOUT}s")
             self.assertFalse(any(search(cluster, name, "SECRET") for name in cluster.names))
 
-    def test_a_bare_name_deletes_no_partition_under_an_old_leader(self):
-        with using(OLD):
-            self.cluster = self.enterContext(Cluster(1, gateways=0))
-        self.old("topic", "create", "t", "--partitions", 2)
-        self.assertIn("t@*", self.new("topic", "delete", "t", "--yes", check=2).stderr)
-        self.assertIn("deleted 2 topics", self.new("topic", "delete", "t@*", "--yes").stdout)
-
-    def test_a_read_by_key_finds_an_upgraded_member(self):
-        with using(OLD):
-            self.cluster = self.enterContext(Cluster(3, gateways=0))
-        self.old("append", "--topic", "t", "--key-separator", "=", stdin="k=1\nk=2\nother=3\n")
-        read = "get", "end", "--topic", "t", "--key", "k"
-        self.assertIn("too old to read by key", self.new(*read, check=4).stderr)
-        self.upgrade("n3")
-        self.new("transfer-leader", "n1")
-        self.assertEqual(self.new(*read).stdout, "2")
-
     def test_both_versions_expire_and_compact_alike(self):
         self.start_old_cluster(flags=[])
         self.old("retention", "set", "--topic", "short", "--compact", "--age", "1s", "--yes")
         self.upgrade("n1")
         for leader in "n1", "n2":
             self.new("transfer-leader", leader)
-            self.expire_and_compact(f"table-{leader}", survivors=[4, 6])
+            self.expire_and_compact(f"table-{leader}")
             until(self.have_same_files, "the members have finished a round with the same files")
             self.new("verify", "--deep")
             self.assertNotIn("state_mismatch", "".join(map(self.log_of, self.cluster.names)))
@@ -151,26 +134,12 @@ class RollingUpgrade(unittest.TestCase):
         self.assertEqual([record for _, record in cluster.records("n1")], lines)
         self.new("verify", "--deep")
 
-    def test_a_kafka_setting_that_needs_the_raise_is_refused_for_good(self):
-        with using(OLD):
-            self.cluster = cluster = self.enterContext(KafkaCluster(1))
-        self.upgrade("n1")
-        (address,) = kafka_wire.Client(cluster.brokers().values()).addresses
-
-        def create():
-            with contextlib.suppress(ConnectionError), contextlib.closing(kafka_wire.Connection(address)) as connection:
-                topics = [["kept", 1, 1, [], [["cleanup.policy", ""]]]]
-                (result,) = connection.call("CreateTopics", [topics, TIMEOUT * 1000, False], set())[0]
-                return result if "feature raise" in (result[2] or "") else None
-
-        self.assertNotIn(until(create, "the refusal")[1], kafka_wire.RETRIABLE | {0})
-
     def upgrade(self, name):
         self.old("stop", name)
         self.new("start", name)
         self.new("wait", "healthy", "--timeout", f"{TIMEOUT}s")
 
-    def expire_and_compact(self, table, survivors):
+    def expire_and_compact(self, table):
         """A trim of the log removes the positions 1 and 2 of the new `table`. Position 4 supersedes 3, and 5 and 6 are
         tombstones. The records in between expire."""
         def append(*arguments):
@@ -192,7 +161,7 @@ class RollingUpgrade(unittest.TestCase):
         append("e", "--tombstone")
         for name in self.cluster.names:
             until(lambda name=name: positions("short", name) == [], f"the expiry on {name}")
-            until(lambda name=name: positions(table, name) == survivors, f"the compaction on {name}")
+            until(lambda name=name: positions(table, name) == [4], f"the compaction on {name}")
 
     def have_same_files(self):
         def read_files(name):
@@ -487,12 +456,34 @@ class RollingUpgrade(unittest.TestCase):
 
 @long_tier
 class StoppedUpgrade(unittest.TestCase):
-    """Upgrades from the oldest supported release, whose programs cannot run next to the current ones."""
+    """Upgrades from the releases whose programs cannot run next to the current ones."""
 
-    def test_all_members_stop_first(self):
-        release.OLDEST.build()
-        oldest = release.OLDEST.programs
-        with using(oldest):
+    def test_from_level_4(self):
+        self.check_upgrade(release.LEVEL_4, raftd.NewRecord("1", topic="a"), raftd.NewRecord("2", topic="b"))
+
+    def test_from_level_5(self):
+        self.check_upgrade(release.LEVEL_5, "1", topic="a", id="once")
+
+    def test_a_kafka_setting_that_needs_the_raise_is_refused_for_good(self):
+        release.LEVEL_5.build()
+        with using(release.LEVEL_5.programs):
+            cluster = self.enterContext(KafkaCluster(1))
+            cluster.run("stop")
+        cluster.run("start")
+        (address,) = kafka_wire.Client(cluster.brokers().values()).addresses
+
+        def create():
+            with contextlib.suppress(ConnectionError), contextlib.closing(kafka_wire.Connection(address)) as connection:
+                topics = [["kept", 1, 1, [], [["cleanup.policy", ""]]]]
+                (result,) = connection.call("CreateTopics", [topics, TIMEOUT * 1000, False], set())[0]
+                return result if "feature raise" in (result[2] or "") else None
+
+        self.assertNotIn(until(create, "the refusal")[1], kafka_wire.RETRIABLE | {0})
+
+    def check_upgrade(self, old, *unsupported_records, **unsupported_options):
+        """The remaining arguments are those of an append that needs the raise."""
+        old.build()
+        with using(old.programs):
             cluster = self.enterContext(Cluster(3, gateways=3))
             cluster.run("append", "--producer", "job", stdin="archived\n")
             cluster.run("snapshot", "take")
@@ -502,7 +493,7 @@ class StoppedUpgrade(unittest.TestCase):
 
         # Programs that were overlooked are refused, and do not keep the others from running.
         cluster.run("start", "n1", "n2")
-        with using(oldest):
+        with using(old.programs):
             cluster.run("start", "n3", "--timeout", "1s", check=False)
             self.assertIn("saver is too old", self.save(cluster).stderr)
         until(lambda: "upgrade n3 to the version" in cluster.run("why", check=False).stderr, "why names n3")
@@ -511,7 +502,7 @@ class StoppedUpgrade(unittest.TestCase):
         cluster.run("start")
 
         with raftd.Log(cluster.url()) as log, self.assertRaisesRegex(raftd.Refused, "raftctl feature raise"):
-            log.append(raftd.NewRecord("1", topic="a"), raftd.NewRecord("2", topic="b"))
+            log.append(*unsupported_records, **unsupported_options)
         self.assertEqual(cluster.run("feature", "raise").stdout, f"feature level {NEW_LEVEL}\n")
         cluster.run("append", "--producer", "job", "--resume", stdin="archived\nresumed\n")
         cluster.run("verify", "--deep")

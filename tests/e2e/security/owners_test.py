@@ -277,39 +277,35 @@ class Upgrade(unittest.TestCase):
         def as_reader(name, line, check=True):
             cluster.run("--credentials", f"{name}-tls", *line.split(), check=check)
 
+        release.LEVEL_5.build()
         release.PREVIOUS.build()
-        with using(OLD):
+        with using(release.LEVEL_5.programs):
             cluster = self.enterContext(Cluster(3, flags=["--tls"]))
             cluster.run("append", *"abcd")
             put(1)
+            cluster.run("stop")
+        with using(OLD):
+            cluster.run("start")
         for name in ("ann", "bob"):
             cluster.run("tls", "client", name, "--permissions", "read")
 
-        # A new leader with old followers must not record anything that they would ignore.
+        # Below level 6, neither version records an owner or a name.
         cluster.run("restart", "n1")
         cluster.run("transfer-leader", "n1")
         put(2, "--name", "shop")
         self.assertEqual(get("audit"), "state 2")
         as_reader("ann", "tail --cursor job --exec cat")
         as_reader("bob", "cursor set job 1")
-        refused = cluster.run("token", "create", "scraper", "--permissions", "monitor", check=1)
-        self.assertIn("raftctl feature raise", refused.stderr)
         cluster.run("snapshot", "save", cluster.work / "backup.tar")
         cluster.run("verify")
 
         cluster.run("restart", "n2", "n3")
         cluster.run("feature", "raise")
-        cluster.run("token", "create", "scraper", "--permissions", "monitor")
         as_reader("bob", "tail --cursor job --exec cat")
         as_reader("ann", "cursor set job 1", check=DENIED)
         self.assertEqual(get("audit"), "state 2")
-        with using(OLD):
-            put(3, check=USAGE)
-            cluster.run("checkpoint", "get")
         put(3, "--name", "shop")
         get("audit", check=CONFLICT)
-        with using(OLD):
-            self.assertIn("requires a name", cluster.run("checkpoint", "get", check=USAGE).stderr)
         cluster.run("verify")
 
 
