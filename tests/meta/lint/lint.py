@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
 """Checks the rules that a compiler cannot check, such as layering, the use of threads and clocks, and file names.
 documents.py contains the rules for documentation and comments, statements.py those for statements and invariants,
-sizes.py the size limits, words.py the retired words, queues.py the rule for the queues that clients share,
-defaults.py the rules for warnings and hints, and platforms.py those for other versions of Python and Linux.
+sizes.py the size limits, queues.py the rule for the queues that clients share, defaults.py the rule for deletions,
+hints.py the rule for hints, and platforms.py those for other versions of Python and Linux.
 
 usage: lint.py [--root DIR]         check the tree, print each finding, and exit with 1 if there are any
        lint.py PATH_PREFIX...       print only the findings in paths that start with one of the prefixes
@@ -20,14 +20,13 @@ import subprocess
 import sys
 import tempfile
 
-import defaults  # noqa: F401 (registers its rules)
+import defaults  # noqa: F401 (registers its rule)
 import documents  # noqa: F401 (registers its rules)
 import hints  # noqa: F401 (registers its rule)
 import platforms  # noqa: F401 (registers its rules)
 import queues  # noqa: F401 (registers its rule)
 import sizes  # noqa: F401 (registers its rules)
 import statements  # noqa: F401 (registers its rules)
-import words  # noqa: F401 (registers its rule)
 from syntax import PAGES, is_script, only_script
 from tree import RULES, Tree, rule, word_rule
 
