@@ -18,19 +18,17 @@ import signal
 import subprocess
 import sys
 import time
-import tomllib
-from xml.etree import ElementTree
 
 from tests import measure
-from tests.harness.tiers import TIERS, tiers_of_cases
+from tests.harness.tiers import TIERS
+from tests.results import print_most_expensive, read_report
 
 ROOT = pathlib.Path(__file__).resolve().parents[1]
 # End-to-end tests spend most of their time waiting. Each needs one of the 74 port ranges of tests/harness/cluster.py.
 JOBS = min(4 * len(os.sched_getaffinity(0)), 32)
 
 # `programs` are CMake targets, and `needs` are groups of packages for scripts/setup.
-Test = collections.namedtuple("Test", "name tier programs needs command")
-Result = collections.namedtuple("Result", "name seconds cpu_seconds has_passed output")
+Test = collections.namedtuple("Test", "name tier programs needs")
 
 
 def run(*command):
@@ -77,47 +75,8 @@ def list_tests(build, *selection):
         [tier] = set(TIERS) & set(labels)
         programs = [label.removeprefix("builds:") for label in labels if label.startswith("builds:")]
         needs = [label.removeprefix("needs:") for label in labels if label.startswith("needs:")]
-        tests.append(Test(test["name"], tier, programs, needs, test["command"]))
+        tests.append(Test(test["name"], tier, programs, needs))
     return tests
-
-
-def test_sources(build, programs):
-    """Returns the C++ files in tests/ that are compiled for `programs`."""
-    sources = set()
-    for file in map(build.joinpath, output_of("ninja", "-C", build, "-t", "inputs", *programs).splitlines()):
-        if file.parent.name == "Unity" and file.suffix == ".cxx":
-            sources.update(map(pathlib.Path, re.findall(r'^#include "(.*)"', file.read_text(), re.M)))
-        elif file.suffix == ".cpp":
-            sources.add(file)
-    return {file.resolve() for file in sources if file.resolve().is_relative_to(ROOT / "tests")}
-
-
-def check_budgets(build):
-    """Prints the estimated cost of each tier in budget.toml, and returns the tiers that exceed their budgets."""
-    all_tests = list_tests(build)
-    cases = collections.Counter(tier for file in ROOT.glob("tests/e2e/*/*_test.py")
-                                for tier in tiers_of_cases(file.read_text(encoding="utf-8")).values())
-    compiled, exceeded = set(), []
-    print("== budget (tests/budget.toml)")
-    for tier, budget in tomllib.loads((ROOT / "tests/budget.toml").read_text()).items():
-        tests = [test for test in all_tests if test.tier == tier]
-        # A file is charged only to the first tier that compiles it.
-        sources = test_sources(build, {program for test in tests for program in test.programs}) - compiled
-        compiled |= sources
-        counts = {
-            "e2e_case": cases[tier],
-            "seed": sum(int(test.command[test.command.index("--seeds") + 1])
-                        for test in tests if "--seeds" in test.command),
-            "line": sum(file.read_bytes().count(b"\n") for file in sources),
-            "other_test": sum(test.name.startswith(("lint.", "install.", "script.")) for test in tests),
-        }
-
-        cost = round(sum(count * budget["prices"][unit] for unit, count in counts.items()))
-        contents = ", ".join(f"{count} {unit}s" for unit, count in counts.items())
-        print(f"{tier}: {cost} of {budget['cpu_seconds']} estimated CPU seconds, for {contents}")
-        if cost > budget["cpu_seconds"]:
-            exceeded.append(tier)
-    return exceeded
 
 
 def step(name, *command):
@@ -139,23 +98,13 @@ def prepare(tests, options):
         step("build", "scripts/build", "dev", *programs)
 
 
-def read_result(case):
-    """Converts a test case of ctest's JUnit report. A test that ctest has killed reports no CPU time."""
-    output = case.findtext("system-out", "")
-    cpu_seconds = re.findall(rf"^{measure.PREFIX}(\S+)$", output, re.M) or [0]
-    has_passed = case.get("status") == "run"
-    return Result(case.get("name"), float(case.get("time")), float(cpu_seconds[-1]), has_passed, output)
-
-
-def run_ctest(build, selection):
-    """Returns ctest's exit code and one Result for each test."""
+def run_ctest(report, selection):
+    """Returns ctest's exit code and one Result for each test. `report` is the file for ctest's report."""
     print("== tests", flush=True)
-    report = build / "Testing" / "results.xml"
     report.unlink(missing_ok=True)
     code = run("ctest", "--preset", "dev", "--parallel", str(JOBS), *selection,
                "--output-junit", report, "--test-output-size-passed", "10000000")
-    cases = ElementTree.parse(report).iter("testcase") if report.exists() else []
-    return code, [read_result(case) for case in cases]
+    return code, read_report(report)
 
 
 def count_cases(result):
@@ -165,9 +114,7 @@ def count_cases(result):
 
 
 def print_summary(results, skipped):
-    print("== most expensive tests")
-    for result in sorted(results, key=lambda result: -result.cpu_seconds)[:10]:
-        print(f"{result.cpu_seconds:8.1f} CPU s {result.seconds:8.1f} s  {result.name}")
+    print_most_expensive(results, "most expensive tests")
     if skipped:
         print("== skipped on this machine", *skipped, sep="\n")
     kinds = collections.Counter(result.name.split(".")[0] for result in results)
@@ -189,15 +136,12 @@ def run_tier(options):
         sys.exit(f"test: the pattern {options.pattern} matches none of the selected tests{hint}")
 
     prepare(tests, options)
-    code, results = run_ctest(options.build, selection)
-    exceeded = check_budgets(options.build)
+    report = options.build / "Testing" / f"results-{options.labels.replace('|', '-')}.xml"
+    code, results = run_ctest(report, selection)
     skipped = sorted({line.rstrip("'\"") for result in results for line in re.findall("NOT TESTED: .*", result.output)})
     print_summary(results, skipped)
 
     has_passed = code == 0 and len(results) == len(tests) and all(result.has_passed for result in results)
-    for tier in exceeded:
-        print(f"the {tier} tier exceeds its budget; move tests to the next tier (docs/internals/testing.md)")
-        has_passed = False
     if skipped and options.require_all:
         print("some checks were skipped, and --require-all was given")
         has_passed = False

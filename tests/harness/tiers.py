@@ -1,7 +1,7 @@
 """Assigns end-to-end cases to tiers (docs/internals/testing.md). A case belongs to the CI tier unless it or its class
 has one of the decorators below. The decorator of a case takes precedence.
 
-The tiers are read from the source code, so that CMake, the linter and the budget know them without importing a test.
+The tiers are read from the source code, so that CMake and the linter know them without importing a test.
 
 usage: tiers.py FILE...    print `FILE=TIER,...` for each test program
 """
