@@ -1,4 +1,5 @@
-# Builds the files of a release for a tag such as v0.5.0, and attaches them to the release (docs/internals/howto.md).
+# Builds the files of a release for a tag such as v0.5.0, and attaches them to the release if the tagged commit passes
+# all three tiers (docs/internals/howto.md).
 name: release
 
 on:
@@ -9,6 +10,11 @@ permissions:
   contents: read
 
 jobs:
+  test:
+    uses: ./.github/workflows/test.yml
+    with:
+      long: true
+
   package:
     name: Debian ${{ matrix.debian }}
     runs-on: ubuntu-latest
@@ -43,7 +49,7 @@ jobs:
           if-no-files-found: error
 
   publish:
-    needs: package
+    needs: [test, package]
     runs-on: ubuntu-latest
     timeout-minutes: 15
     permissions:
