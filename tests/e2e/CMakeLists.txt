@@ -4,21 +4,23 @@
 
 # The tests that need each group of packages from scripts/setup, in addition to `clients`.
 set(groups browser clocks cow data ext4 git kafka network node prometheus proxies pytest s3 shells strace)
-set(need_browser dashboard dashboard_outage dashboard_records gateway_tls.long javascript.long kafka_listeners.long
-    kcat.long proxy timeline)
+set(need_browser dashboard dashboard.long dashboard_outage dashboard_outage.long dashboard_records
+    dashboard_records.long gateway_tls.ci javascript kafka_listeners.long kcat.long proxy.long timeline timeline.long)
 set(need_clocks clocks disk_format.ci mixed mixed.long)
 set(need_cow copy_on_write)
-set(need_data import_recipe transcript.ci)
-set(need_ext4 failed_disk full_disk full_disk.long keyed_transfers power_loss transfers why.ci)
+set(need_data import_recipe import_recipe.long transcript.ci)
+set(need_ext4 failed_disk failed_disk.long full_disk full_disk.long keyed_transfers power_loss power_loss.long transfers
+    why.ci)
 set(need_git keyed_transfers owners.long transfers upgrade)
-set(need_kafka confluent_kafka kafka kafka.long kafka_clients kafka_frameworks kafka_net owners.long sharing.long)
-set(need_network chaos ipv6 kafka_net keyed_transfers mixed mixed.long net net.long slow_link transfers)
-set(need_node javascript javascript.long kafka_clients kafka_net)
-set(need_prometheus alerts.long incidents metrics.long running)
-set(need_proxies proxy)
-set(need_pytest python_fixture.long)
+set(need_kafka confluent_kafka kafka kafka.long kafka_clients kafka_frameworks kafka_frameworks.long kafka_net owners
+    sharing.ci sharing.long)
+set(need_network chaos ipv6 ipv6.long kafka_net keyed_transfers mixed mixed.long net net.long slow_link transfers)
+set(need_node javascript javascript.long kafka_clients.long kafka_net)
+set(need_prometheus alerts alerts.long incidents metrics running.long)
+set(need_proxies proxy proxy.long)
+set(need_pytest python_fixture)
 set(need_s3 s3_follow s3_kill)
-set(need_shells completion.long)
+set(need_shells completion.ci)
 set(need_strace member_mistakes.long run.long)
 
 # Makes the requests of e2e.interfaces through the C++ client.
@@ -37,7 +39,7 @@ function(raftd_add_e2e_test name tier module)
     set(programs raftd raftctl raftgate raftd_disk_shim)
     if(name MATCHES "^(help|output)($|\\.)")
         list(APPEND programs raftsim)
-    elseif(name STREQUAL timeline)
+    elseif(name MATCHES "^timeline($|\\.)")
         list(APPEND programs raftsim raft_scenario)
     elseif(name STREQUAL interfaces)
         list(APPEND programs client_driver)
@@ -50,7 +52,8 @@ function(raftd_add_e2e_test name tier module)
     set_tests_properties(e2e.${name} PROPERTIES
         ENVIRONMENT "PYTHONPATH=${PROJECT_SOURCE_DIR};RAFTD_BUILD=${PROJECT_BINARY_DIR};RAFTD_TIER=${tier}")
     # These programs take longest, so ctest starts them first.
-    if(name MATCHES "^(cleaning.long|full_disk|kafka|(member|status|why).ci|net|notes|run.long|upgrade)$")
+    if(name MATCHES "^(alerts|cleaning.long|dashboard|full_disk|kafka|net|notes|recipes|run.long|upgrade)$"
+       OR name MATCHES "^(member|run|status|why).ci$")
         set_tests_properties(e2e.${name} PROPERTIES COST 1000)
     endif()
     # These programs run the key-value server from examples/.

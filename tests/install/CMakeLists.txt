@@ -51,9 +51,9 @@ raftd_add_test(install.election long
     PROPERTIES FIXTURES_REQUIRED examples)
 
 # These tests install each client from a git URL, which has the last commit, and use it with a cluster.
-raftd_add_test(install.pip long PROGRAMS raftd raftctl raftgate NEEDS debian
+raftd_add_test(install.pip ci PROGRAMS raftd raftctl raftgate NEEDS pip
     COMMAND ${python} -m tests.install.pip_test ${RAFTD_VERSION})
-raftd_add_test(install.npm long PROGRAMS raftd raftctl raftgate NEEDS linters node
+raftd_add_test(install.npm ci PROGRAMS raftd raftctl raftgate NEEDS linters node
     COMMAND ${python} -m tests.install.npm_test ${RAFTD_VERSION})
 raftd_add_test(install.subproject long PROGRAMS raftd raftctl NEEDS git
     COMMAND ${python} -m tests.install.subproject_test ${CMAKE_COMMAND} ${CMAKE_CXX_COMPILER})

@@ -14,7 +14,7 @@ import time
 import unittest
 
 from tests.harness.cluster import ENVIRONMENT, TIMEOUT, main, raftctl
-from tests.harness.tiers import fast_tier, long_tier
+from tests.harness.tiers import fast_tier
 
 CLUSTER = """format = 1
 [cluster]
@@ -147,7 +147,6 @@ class EveryShell(unittest.TestCase):
                                    for word in offered(command, "") | {"x"}))
         self.assertLessEqual(set().union(*flags.values()), everywhere)
 
-    @long_tier
     def test_fish_completes(self):
         if shutil.which("fish") is None:
             self.skipTest("NOT TESTED: completion in fish (fish is not installed)")
@@ -156,7 +155,6 @@ class EveryShell(unittest.TestCase):
                                   env=ENVIRONMENT, text=True, check=True, capture_output=True, timeout=TIMEOUT)
             self.assertEqual([offer.split("\t")[0] for offer in done.stdout.splitlines()], [expected])
 
-    @long_tier
     def test_zsh_autoloads_script_from_fpath(self):
         """When zsh autoloads the script from fpath, the very first completion must already work."""
         if shutil.which("zsh") is None:
@@ -171,7 +169,6 @@ class EveryShell(unittest.TestCase):
                                   stdin=subprocess.DEVNULL, capture_output=True, timeout=TIMEOUT)
         self.assertIn("found", done.stdout)
 
-    @long_tier
     def test_scripts_have_valid_syntax(self):
         for shell, flag in (("bash", "-n"), ("zsh", "-n"), ("fish", "--no-execute")):
             with self.subTest(shell), tempfile.NamedTemporaryFile("w", suffix=f".{shell}") as file:

@@ -21,7 +21,6 @@ def find_command(text):
     return command
 
 
-@long_tier
 @unittest.skipUnless(shutil.which("jq") and shutil.which("sqlite3"), "NOT TESTED: imports (requires jq and sqlite3)")
 class Imports(unittest.TestCase):
     def setUp(self):
@@ -31,6 +30,7 @@ class Imports(unittest.TestCase):
         return subprocess.run(find_command(text), shell=True, cwd=self.cluster.dir, env=ENVIRONMENT, check=check,
                               timeout=5 * TIMEOUT).returncode
 
+    @long_tier
     def test_a_million_rows_show_progress_and_resume_after_a_kill(self):
         lines = "".join(f'{{"customer":{number % 1000},"page":"/{number}"}}\n' for number in range(ROWS))
         (self.cluster.dir / "visits.jsonl").write_text(lines)
@@ -73,6 +73,7 @@ class Imports(unittest.TestCase):
             (self.cluster.dir / "visits.jsonl").write_text(f'{{{key}}}\n{{"customer":1}}\n')
             self.assertNotEqual(self.run_command("> visits.records", check=False), 0)
 
+    @long_tier
     def test_json_lines_are_stored_exactly(self):
         # jq 1.6 rounds these keys, and with -R it corrupts a character that spans a multiple of 4 KiB in a line.
         records = [(str(key), f'{{"customer":{key},\t"page":"{"€" * 5000}"}}') for key in (2 ** 60 + 1, 2 ** 60 + 2)]

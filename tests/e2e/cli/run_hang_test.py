@@ -10,8 +10,8 @@ from tests.harness.cluster import TIMEOUT, main, running, suspend, until
 from tests.harness.tiers import long_tier
 
 
-@long_tier
 class Hangs(RunTest):
+    @long_tier
     def test_only_the_hung_gateway_is_restarted(self):
         """For as long as the gateway of n4 hangs, n2 has no leader and n3 is paused as a whole."""
         n1, n2, n3 = self.three()

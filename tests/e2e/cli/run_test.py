@@ -245,7 +245,6 @@ class OneMember(RunTest):
         shutil.rmtree(one.dir / "n1/data")
         self.assertIn("has no data of cluster", one.refusal(7))
 
-    @long_tier
     def test_probes_and_signals_with_paused_processes(self):
         one = self.container("n1").start().ready()
         gateway, daemon = one.pid("raftgate"), one.pid("raftd")
@@ -352,7 +351,6 @@ class SeveralMembers(RunTest):
         for _ in range(3):
             self.assertRegex(follower.probe("ready"), "^ready: ")
 
-    @long_tier
     def test_grow_shrink_and_grow_again(self):
         n1, n2, n3 = self.three()
         n4, n5 = (self.member(name).start().ready() for name in ("n4", "n5"))
@@ -439,9 +437,9 @@ class SeveralMembers(RunTest):
         self.assertEqual(n1.ids()["n3"], 4)
 
 
-@long_tier
 @requires_openssl
 class AnotherCa(RunTest):
+    @long_tier
     def test_an_unreadable_key_names_the_user(self):
         prefix = ["unshare", "--map-user=54321", "--map-group=54321"]
         if subprocess.run([*prefix, "true"], capture_output=True, check=False).returncode != 0:
@@ -476,6 +474,7 @@ class AnotherCa(RunTest):
         self.assert_healthy(n1, n2, n3)
         self.assertEqual((n1.ids()["n3"], n3.records("n3")), (4, [(1, "before")]))
 
+    @long_tier
     def test_a_waiting_volume_refuses_a_hello_that_needs_too_much_memory(self):
         directory = install(self.work / "tls", Authority(self.work).issue("IP:127.0.0.1"))
         members = ",".join(f"{name}={member_address(name)}" for name in ("n1", "n2"))
@@ -485,6 +484,7 @@ class AnotherCa(RunTest):
             connection.sendall(unfinished_handshake(authorities=1800))
             until(lambda: "need more than 192 KiB" in n1.log(), "the refusal")
 
+    @long_tier
     def test_invalid_files_do_not_make_the_check_for_removal_unencrypted(self):
         authority = Authority(self.work)
         files = authority.issue("IP:127.0.0.1")
@@ -578,7 +578,6 @@ class Recovery(RunTest):
         n2.wipe()
         self.assert_healthy(n3.start(), n2.start(), n1)
 
-    @long_tier
     def test_undo_keeps_the_old_cluster(self):
         n1, n2, n3, old_id = self.return_old_volumes(HTTP="off")
         n1.stop(), n2.stop(), n3.stop()

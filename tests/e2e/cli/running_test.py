@@ -14,7 +14,6 @@ NAMED_BLOCKS = re.findall(r"^```sh run=(\w+)\n(.*?)^```", PAGES, re.M | re.S)
 BLOCKS = dict(NAMED_BLOCKS)
 
 
-@long_tier
 class Running(unittest.TestCase):
     def run_block(self, name, then="", **options):
         """Runs a block, followed by the script `then` in the same shell."""
@@ -35,25 +34,32 @@ class Running(unittest.TestCase):
         tests = [name[len("test_block_"):] for name in dir(self) if name.startswith("test_block_")]
         self.assertCountEqual(tests, [name for name, _ in NAMED_BLOCKS])
 
+    @long_tier
     def test_block_grow(self):
         self.run_block("grow")
 
+    @long_tier
     def test_block_lost_quorum(self):
         self.run_block("lost_quorum", ends_in="demo-recovered")
 
+    @long_tier
     def test_block_port(self):
         self.run_block("port")
 
+    @long_tier
     def test_block_certificates(self):
         self.run_block("certificates")
 
+    @long_tier
     def test_block_client(self):
         self.run_block("client", flags=["--tls"])
 
+    @long_tier
     def test_block_revoke(self):
         self.run_block("revoke", flags=["--tls"], prepare=["tls client ingest --permissions append"],
                        then="raftctl --credentials ingest-tls append hello")
 
+    @long_tier
     def test_block_prometheus(self):
         self.run_block("prometheus", flags=["--tls"], then="""
             url=https://$(sed -n 's/^http = "\\([^"]*\\)".*/\\1/p' cluster.toml | head -n 1)/metrics
@@ -62,10 +68,12 @@ class Running(unittest.TestCase):
                 --cacert clients-ca.pem --cert client.pem --key client.key
             grep -q ^raftd_up metrics""")
 
+    @long_tier
     def test_block_backup(self):
         self.run_block("backup", ends_in="demo-restored", then="""
             test "$(raftctl tail -n all | wc -l)" = 3""")
 
+    @long_tier
     def test_restored_member_resumes_a_producer_and_grows(self):
         self.run_script("""
             raftctl append --producer job one two three
@@ -81,14 +89,17 @@ class Running(unittest.TestCase):
             raftctl snapshot take
             raftctl status --check""", ends_in="demo-restored")
 
+    @long_tier
     def test_block_undo(self):
         prepare = ["append --topic orders a b", "snapshot save ../last-night.tar", "topic delete orders --yes"]
         block = BLOCKS["undo"].replace("--nodes 1", "--nodes 1 --base-port $PORT")
         self.run_script(block + 'test "$(raftctl tail --topic orders -n all | xargs)" = "a b"', prepare=prepare)
 
+    @long_tier
     def test_block_trim(self):
         self.run_block("trim", prepare=["append a", "append b"])
 
+    @long_tier
     def test_block_diverged(self):
         self.run_block("diverged", prepare=["append a"])
 

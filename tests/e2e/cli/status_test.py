@@ -215,7 +215,6 @@ class Status(unittest.TestCase):
         cluster.run("start", "n1", "--wait", "ready")
         check(["append x", "member list", "wait leader --timeout 2s"], 4, "no_leader")
 
-    @long_tier
     def test_problems_are_shown_in_color(self):
         cluster = self.cluster()
         follower = next(name for name in cluster.names if name != cluster.wait_leader())

@@ -297,6 +297,7 @@ class RestartPreflight(unittest.TestCase):
 
 
 class Restart(unittest.TestCase):
+    @long_tier
     def test_rolling_restart_under_load(self):
         with Cluster(3) as cluster, Load(cluster) as load:
             load.progress()

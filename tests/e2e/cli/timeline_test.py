@@ -14,7 +14,6 @@ LIST = "[...document.querySelectorAll('#events li')].map((one) => one.textConten
 EVENT = "document.getElementById('event').textContent"
 
 
-@long_tier
 @unittest.skipUnless(PROGRAM, "NOT TESTED: raftsim's timeline in a browser (chromium-headless-shell is not installed)")
 class SimulatorTimeline(unittest.TestCase):
     @classmethod
@@ -43,6 +42,7 @@ class SimulatorTimeline(unittest.TestCase):
         self.assertIn("election", self.browser.run("document.getElementById('plot').getAttribute('aria-label')"))
         self.assertTrue(self.browser.run("document.documentElement.scrollHeight <= innerHeight"))
 
+    @long_tier
     def test_zoom_reveals_messages_and_click_shows_details(self):
         browser = self.browser
         browser.run("document.getElementById('plot').focus()")
@@ -67,6 +67,7 @@ class SimulatorTimeline(unittest.TestCase):
         browser.press("ArrowDown")
         self.assertNotEqual(browser.run(EVENT), before)
 
+    @long_tier
     def test_shows_logs_at_selected_time(self):
         browser = self.browser
         browser.run("""[...document.querySelectorAll('#events button')]

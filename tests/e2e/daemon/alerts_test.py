@@ -185,7 +185,6 @@ def installation(changes, **target):
     return inputs
 
 
-@long_tier
 @unittest.skipUnless(shutil.which("promtool"), "NOT TESTED: alerts with promtool (package prometheus)")
 class Rules(unittest.TestCase):
     def evaluate(self, inputs, checks, interval):
@@ -216,6 +215,7 @@ class Rules(unittest.TestCase):
                 with self.subTest(name, namespace=namespace):
                     self.check(changes, {"70m": [name]}, namespace=namespace)
 
+    @long_tier
     def test_old_cluster_hides_no_incident(self):
         for name, changes in INCIDENTS:
             # A cluster in which no member responds cannot say what it has replaced.
@@ -224,6 +224,7 @@ class Rules(unittest.TestCase):
             with self.subTest(name):
                 self.check(RECOVERED | changes | on_machine("old", OLD), {"70m": {name, "RaftdOldMember"}})
 
+    @long_tier
     def test_old_cluster_causes_no_other_alert(self):
         for name, changes in INCIDENTS:
             if name not in ("RaftdNoMetrics", "RaftdNeverScraped", "RaftdMetricsStale", "RaftdUnitFailed",
@@ -232,6 +233,7 @@ class Rules(unittest.TestCase):
                     self.check(RECOVERED | on_machine("old", OLD | changes), {"70m": ["RaftdOldMember"]})
         self.check(RECOVERED | on_machine("old", STOPPED_OLD), {"70m": []})
 
+    @long_tier
     def test_old_machine_does_not_replace_missing_metrics(self):
         # Prometheus has never seen the new cluster. The old machine returns after 10 minutes.
         returns = {"stopped": STOPPED_OLD | FINDS_NEW_CLUSTER, "running": OLD | FINDS_NEW_CLUSTER}
@@ -243,6 +245,7 @@ class Rules(unittest.TestCase):
         self.check(VANISHES | on_machine("old", between(2, FOREVER, HEALTHY | STALE)),
                    {"70m": ["RaftdNoMetrics", "RaftdMetricsStale"]})
 
+    @long_tier
     def test_old_cluster_pages_for_a_day_after_the_new_one_has_vanished(self):
         # An undone recovery looks the same, so the page must end. The old cluster has all its members again.
         old = OLD | dict.fromkeys(('raftd_up{member="n1"}', 'raftd_connected{member="n1"}',
@@ -251,53 +254,64 @@ class Rules(unittest.TestCase):
         self.check(new | on_machine("old", between(6, FOREVER, old)),
                    {"25m": ["RaftdNoMetrics"], "30m": ["RaftdOldMember"], "23h": ["RaftdOldMember"], "25h": []})
 
+    @long_tier
     def test_backups_of_the_old_cluster_do_not_count(self):
         # The old cluster took a backup before Prometheus could scrape the new one.
         old = between(0, 2, {'raftd_cluster_info{cluster_id="old"}': 1, "raftd_backup_timestamp_seconds": 20 * 3600})
         self.check({"raftd_backup_timestamp_seconds": -27 * 3600} | between(3, FOREVER, RECOVERED)
                    | on_machine("old", old), {"2h": ["RaftdIdentityChanged", "RaftdNoBackup"]})
 
+    @long_tier
     def test_outage_of_a_cluster_that_was_never_recovered_ends(self):
         self.check(VANISHES | on_machine("m2", between(10, FOREVER, HEALTHY)),
                    {"9m": ["RaftdNoMetrics"], "10m": []}, "1m")
 
+    @long_tier
     def test_one_wrong_address_hides_no_metrics(self):
         self.check({'raftd_wrong_cluster{member="n2"}': 1, "raftd_disk_full_seconds": 3600},
                    {"70m": ["RaftdDiskFullSoon"]})
 
+    @long_tier
     def test_outage_pages_once_from_its_start(self):
         for name, changes in INCIDENTS:
             if changes.get("raftd_accepts_appends") == 0:
                 with self.subTest(name):
                     self.check(changes, {"0s": []} | {f"{seconds}s": [name] for seconds in range(30, 400, 15)}, "15s")
 
+    @long_tier
     def test_leader_that_comes_and_goes_pages(self):
         self.check({"raftd_accepts_appends": 0, 'raftd_connected{member="n1"}': "0 1 " * 20},
                    {"60s": ["RaftdAppendsRefused"], "75s": ["RaftdAppendsRefused"]}, "15s")
 
+    @long_tier
     def test_lost_records_page_once_across_an_election(self):
         self.check({'raftd_cursor_trimmed{cursor="c",member="n1"}': "1 1 stale",
                     'raftd_cursor_trimmed{cursor="c",member="n2"}': "_x4 1 1 1 0x20"},
                    {f"{minute}m": ["RaftdConsumerTrimmed"] for minute in range(8)} | {"18m": []}, "1m")
 
+    @long_tier
     def test_only_installation_that_was_never_scraped_pages(self):
         check = {"expr": 'count by (alertname) (ALERTS{alertstate="firing",severity="critical"})', "eval_time": "5m",
                  "exp_samples": [{"labels": '{alertname="RaftdNoMetrics"}', "value": 1}]}
         self.evaluate(installation(SILENT, job="any"), [check], "1m")
 
+    @long_tier
     def test_harmless_states_raise_no_alert(self):
         self.check({"raftd_voters": 1, "raftd_failures_tolerated": 0}, {"70m": []})
         self.check({"raftd_disk_size_bytes": 1000 * GIB, "raftd_disk_available_bytes": 20 * GIB}, {"70m": []})
         self.check({"raftd_backup_lsn": None, "raftd_backup_failing": None}, {"70m": []})
 
+    @long_tier
     def test_new_identity_is_noticed_after_a_gap_and_ends_by_itself(self):
         self.check({'raftd_cluster_info{cluster_id="a"}': "1x12 stale",
                     'raftd_cluster_info{cluster_id="b",instance="new"}': f"_x108 1x{FOREVER}"},
                    {"8h": [], "9h": ["RaftdIdentityChanged"], "24h": ["RaftdIdentityChanged"], "26h": []})
 
+    @long_tier
     def test_backup_is_remembered_after_restart_until_it_is_too_old(self):
         self.check({"raftd_backup_timestamp_seconds": f"0x11 3600 0x{FOREVER}"}, {"26h": [], "29h": ["RaftdNoBackup"]})
 
+    @long_tier
     def test_dead_saver_is_reported_after_the_members_have_forgotten_it(self):
         forgotten = dict.fromkeys(("raftd_backup_lsn", "raftd_backup_failing", "raftd_backup_lag_seconds"),
                                   "0x12 stale")
@@ -305,10 +319,12 @@ class Rules(unittest.TestCase):
                    {"1h": [], "80m": ["RaftdBackupNotRestorable"], "26h": ["RaftdBackupNotRestorable"],
                     "1710m": ["RaftdBackupNotRestorable", "RaftdNoBackup"], "30h": ["RaftdNoBackup"]})
 
+    @long_tier
     def test_machine_that_the_saver_cannot_reach_causes_no_alert(self):
         self.check({'raftd_backup_lag_seconds{instance="m2"}': 900, 'raftd_backup_failing{instance="m2"}': 1},
                    {"20m": []})
 
+    @long_tier
     def test_isolated_machine_does_not_blame_the_others(self):
         def reports(*values):
             return {f'{metric}{{member="n2",instance="m{number}"}}': value

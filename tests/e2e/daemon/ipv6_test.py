@@ -38,7 +38,6 @@ def set_sysctl(name):
     pathlib.Path("/proc/sys/net/ipv6", name).write_text("1")
 
 
-@long_tier
 class Families(run_test.RunTest):
     def set_hosts(self, text):
         (self.work / "hosts").write_text("127.0.0.1 localhost\n" + text)
@@ -48,6 +47,7 @@ class Families(run_test.RunTest):
         for port in ports:
             socket.create_connection((host, port), TIMEOUT).close()
 
+    @long_tier
     @in_namespace
     def test_restart_ignores_an_ipv6_only_listener_on_the_same_port(self):
         with Cluster(1) as cluster, socket.create_server(("::", BASE_PORT), family=socket.AF_INET6):
@@ -57,6 +57,7 @@ class Families(run_test.RunTest):
             cluster.run("restart")
             self.assert_listening("127.0.0.2", BASE_PORT)
 
+    @long_tier
     @in_namespace
     def test_peer_and_client_cannot_be_two_spellings_of_one_address(self):
         self.set_hosts("")
@@ -65,6 +66,7 @@ class Families(run_test.RunTest):
             self.assertIn("are the same address", done.stderr)
             cluster.run("wait", "healthy")
 
+    @long_tier
     @in_namespace
     def test_two_members_cannot_move_to_two_spellings_of_one_address(self):
         self.set_hosts("")
@@ -75,6 +77,7 @@ class Families(run_test.RunTest):
             self.assertIn("are the same address", cluster.run("member", "apply", check=7).stderr)
             self.assert_listening("127.0.0.1", BASE_PORT + 100, BASE_PORT + 101)
 
+    @long_tier
     @in_namespace
     def test_http_and_kafka_cannot_be_two_spellings_of_one_address(self):
         self.set_hosts("")
@@ -101,6 +104,7 @@ class Families(run_test.RunTest):
             log.append("a")
         self.assertEqual(self.containers[0].run("--endpoint", "[fd00::1]:7201", "tail").stdout, "a\n")
 
+    @long_tier
     @in_namespace
     def test_a_family_that_drops_all_packets_does_not_hide_the_other(self):
         self.set_hosts("fd00::1 both.test\n10.77.0.1 both.test\n")
@@ -120,6 +124,7 @@ class Families(run_test.RunTest):
             cluster.run("append", "a")
             self.assert_listening("10.77.0.1", BASE_PORT + 200)
 
+    @long_tier
     @in_namespace
     def test_a_machine_without_ipv6_listens_on_ipv4(self):
         set_sysctl("conf/all/disable_ipv6")
@@ -133,6 +138,7 @@ class Families(run_test.RunTest):
             urllib.request.urlopen(f"http://127.0.0.1:{BASE_PORT + 200}/v1/records/1", timeout=TIMEOUT).close()
             self.assertEqual(cluster.run("status").stderr, "")
 
+    @long_tier
     @in_namespace
     def test_the_ipv4_wildcard_opens_no_ipv6_port(self):
         with Cluster(1, start=False) as cluster:
@@ -143,6 +149,7 @@ class Families(run_test.RunTest):
                 self.assert_listening("127.0.0.1", port)
                 self.assertRaises(ConnectionRefusedError, self.assert_listening, "::1", port)
 
+    @long_tier
     @requires_openssl
     @in_namespace
     def test_a_trailing_dot_is_ignored(self):
@@ -158,6 +165,7 @@ class Families(run_test.RunTest):
         n1.start(DOMAIN="raftd.test").ready()
         self.assertEqual(n1.run("tail").stdout, "a\n")
 
+    @long_tier
     @requires_openssl
     def test_certificates_have_no_trailing_dot(self):
         with Cluster(1, start=False, flags=["--tls"]) as cluster:

@@ -30,7 +30,6 @@ class Metrics(unittest.TestCase):
             self.assertGreater(len(named), 5, file)
             self.assertEqual(named - exported, set(), file)
 
-    @long_tier
     @unittest.skipUnless(shutil.which("promtool"), "NOT TESTED: metrics and alerts with promtool (package prometheus)")
     def test_promtool_accepts_metrics_and_rules(self):
         self.assertTrue(self.type.startswith("text/plain; version=0.0.4"), self.type)

@@ -421,6 +421,7 @@ class FullDisks(CleaningCase):
     def test_appends_resume_after_a_deletion(self):
         self.check_appends_resume_after("topic", "delete", "big")
 
+    @long_tier
     def test_appends_resume_after_a_trim(self):
         self.check_appends_resume_after("trim", "--topic", "big", "--before", "end")
 

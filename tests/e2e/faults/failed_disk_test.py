@@ -13,6 +13,7 @@ import unittest
 
 from tests.harness.cluster import Cluster, Load, PacedWriter, main, raftctl, until, verify
 from tests.harness.small_disk import MIB, enter_own_mounts, mount, mount_image, mount_skip_reason
+from tests.harness.tiers import long_tier
 
 COMMAND = re.compile(r"raftctl ((?:start|stop|restart|member replace) n\d(?: --local)?|snapshot restore \S+ NEW_DIR)")
 
@@ -145,6 +146,7 @@ class FailedDisk(unittest.TestCase):
                         {"mount an empty disk": self.mount_empty_disk})
             self.expect_recovered(cluster)
 
+    @long_tier
     def test_member_is_replaced_while_its_aborted_disk_is_still_mounted(self):
         with self.cluster("n1/data") as cluster:
             refused = cluster.run("member", "replace", "n1", "--yes", check=7)

@@ -164,6 +164,7 @@ class HungDisk(unittest.TestCase):
         self.assertGreaterEqual(int(re.search(r" disk_recovered ms=(\d+)", log)[1]), STALL_MS)
         self.assertEqual(self.stall_events(old), ["disk_stalled", "disk_recovered"])
 
+    @long_tier
     def test_hung_follower_under_heavy_load_keeps_memory_bounded(self):
         cluster, hung = self.cluster, self.others[0]
         term = cluster.status()["term"]

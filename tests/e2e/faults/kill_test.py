@@ -3,7 +3,7 @@
 import unittest
 
 from tests.harness.cluster import IMPATIENT, Cluster, Load, main, verify
-from tests.harness.tiers import fast_tier
+from tests.harness.tiers import fast_tier, long_tier
 
 
 class Kill(unittest.TestCase):
@@ -25,6 +25,7 @@ class Kill(unittest.TestCase):
     def test_leader_of_three_dies_5_times(self):
         self.kill_leaders(3, 5)
 
+    @long_tier
     def test_leader_of_three_dies_20_times(self):
         self.kill_leaders(3, 20)
 
@@ -51,6 +52,7 @@ class Kill(unittest.TestCase):
     def test_all_of_three_die_at_once(self):
         self.kill_all(3, 5)
 
+    @long_tier
     def test_all_of_five_die_at_once(self):
         self.kill_all(5, 3)
 

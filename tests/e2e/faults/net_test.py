@@ -124,6 +124,7 @@ class Net(unittest.TestCase):
             count = verify(cluster, load.writers)
             print(f"{description}: terms grew by {grown}; {count} records, {load.unknown()} unknown", file=sys.stderr)
 
+    @long_tier
     def test_tolerates_chain_of_three(self):
         self.shape(3, {("n1", "n2"), ("n2", "n3")}, "a chain of 3")
 
@@ -155,6 +156,7 @@ class Net(unittest.TestCase):
             count = verify(cluster, load.writers)
             print(f"16 flaps: the term grew by {grown}; {count} records, {load.unknown()} unknown", file=sys.stderr)
 
+    @long_tier
     def test_tolerates_two_pairs_with_a_bridge(self):
         self.shape(5, {("n1", "n2"), ("n4", "n5"), *((name, "n3") for name in ("n1", "n2", "n4", "n5"))},
                    "two pairs with a bridge")

@@ -20,6 +20,7 @@ import unittest
 
 from tests.harness.cluster import BUILD, ENVIRONMENT, TIMEOUT, Cluster, main, until
 from tests.harness.small_disk import enter_own_mounts, mount, mount_image, mount_skip_reason, unmount_without_writeback
+from tests.harness.tiers import long_tier
 
 IMAGE_MIB = 192  # a member with less than 132 MiB free does not recycle segments
 INODES, INODES_PER_BLOCK = 256, 16
@@ -232,6 +233,7 @@ class PowerLoss(unittest.TestCase):
             for description in ("recycled segments", "direct writes to recycled segments", "deleted archives"):
                 self.assertGreater(machine.counts[description], 0, description)
 
+    @long_tier
     def test_survives_power_loss_with_a_journal(self):
         self.survive_each_kill_point(has_journal=True)
 

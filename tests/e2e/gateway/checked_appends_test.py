@@ -83,7 +83,6 @@ class CheckedAppends(OneMember):
 
         self.assertNotIn("SECRET", until(refuse, "the log lines"))
 
-    @long_tier
     def test_raftctl_prints_the_version_for_the_next_condition(self) -> None:
         def append(*words: str, **options: object) -> subprocess.CompletedProcess:
             return self.cluster.run("append", *words, **options)
@@ -128,7 +127,6 @@ class CheckedAppends(OneMember):
         self.assertRaisesRegex(ValueError, "named producer", self.log(producer="job").append, "x", topic="bad", id="1")
         self.assertEqual(self.read("bad*"), [])
 
-    @long_tier
     def test_python_writers_of_one_key_lose_no_update(self) -> None:
         log = self.log()
 

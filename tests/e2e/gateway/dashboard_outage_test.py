@@ -13,7 +13,6 @@ OUTAGE_SECONDS = 60
 BROWSER_CONNECTIONS_MAX = 6
 
 
-@long_tier
 class Outage(PageTest):
     def setUp(self):
         self.open(Cluster(3, election_timeout=IMPATIENT))
@@ -31,6 +30,7 @@ class Outage(PageTest):
             peak = max(peak, len(requests))
         return peak
 
+    @long_tier
     def test_a_long_outage_leaves_connections_free_and_names_the_members(self):
         browser = self.browser
         self.cluster.kill("n2", "n3")
@@ -52,6 +52,7 @@ class Outage(PageTest):
         self.cluster.run("start")
         self.wait_for_text("#record pre", "first")
 
+    @long_tier
     def test_a_link_opens_after_the_recovery(self):
         self.cluster.run("append", "--topic", "mail", "hello")  # the gateway needs the leader to look up this topic
         link = "#topic=mail&record=1"
@@ -76,6 +77,7 @@ class Outage(PageTest):
         self.click("#findings summary")
         self.wait_for_text("#findings", "recover --force-new-cluster n1")
 
+    @long_tier
     def test_the_advice_for_hung_members_is_a_restart(self):
         for name in ("n2", "n3"):
             self.cluster.signal(name, signal.SIGSTOP)

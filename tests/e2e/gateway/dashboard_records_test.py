@@ -33,8 +33,8 @@ class RecordsTest(PageTest):
         return [url for url in self.requested_urls() if "/v1/records" in url]
 
 
-@long_tier
 class Keys(RecordsTest):
+    @long_tier
     def test_a_history_uses_the_index_and_is_paged_and_followed(self):
         self.append({"topic": "orders", "key": "17", "data": text} for text in reversed(numbered(1, 60)))
         self.append({"topic": "orders", "key": f"other-{i}", "data": "x"} for i in range(5000))
@@ -51,6 +51,7 @@ class Keys(RecordsTest):
         self.append([{"topic": "orders", "key": "17", "tombstone": True}])
         self.browser.wait(f"{RECORDS}[0] === '17(tombstone)'", "the new record of the key")
 
+    @long_tier
     def test_a_key_links_to_its_history_whatever_its_bytes(self):
         keys = [MARKUP.encode(), b"\0\xc8", b" a+b&c=%41#d ", "ü".encode(), b""]
         self.append({"topic": "t", "key_base64": base64.b64encode(key).decode(), "data": data}
@@ -90,6 +91,7 @@ class Keys(RecordsTest):
         self.submit(scope="a*b", key="k")
         self.wait_for_text("#records", "Cannot read the records")
 
+    @long_tier
     def test_a_history_includes_a_partition_that_is_added_while_it_is_open(self):
         self.append([{"topic": "t", "key": "k", "data": "before"}])
         self.click("#records a.key")
@@ -98,6 +100,7 @@ class Keys(RecordsTest):
         self.append([{"topic": "t:1", "key": "k", "data": "after"}])
         self.wait_for_records(["kafter", "kbefore"])
 
+    @long_tier
     def test_the_lag_of_a_pattern_is_shown_and_ranked_as_an_upper_bound(self):
         self.append({"topic": topic, "data": "a"} for topic in ("shop/a", "mail", "mail", "mail", "shop/a"))
         for name, start, scope in (("few", "first", "shop/*"), ("many", "first", "mail"), ("none", "end", "shop/*")):
@@ -106,6 +109,7 @@ class Keys(RecordsTest):
                            [["many in mail", "3"], ["few in shop/*", "at most 5"], ["none in shop/*", "0"]])
         self.assertRegex(self.cluster.run("cursor", "list").stdout, r"(?s)few .* 1 +<=5 .*none .* 6 +0 ")
 
+    @long_tier
     def test_lists_the_cursors_of_the_patterns_that_cover_a_topic(self):
         self.append({"topic": topic, "data": "a"} for topic in ("audit/login", "audit", "audit:1"))
         for name, scope in (("archive", "audit/*"), ("partitions", "audit@*"), ("other", "mail/*")):
@@ -116,8 +120,8 @@ class Keys(RecordsTest):
         self.wait_for_rows("cursors", [0], [["partitions in audit@*"]])
 
 
-@long_tier
 class Search(RecordsTest):
+    @long_tier
     def test_finds_text_anywhere_in_the_range_and_in_the_record(self):
         self.append([{"data": "order A-17"}, {"data": "x" * 70_000 + "far"}, {"data": r'{"name":"M\u00fcller","n":5}'},
                      {"data": "h", "headers": [{"name": "trace", "value": "beef"}]},
@@ -142,6 +146,7 @@ class Search(RecordsTest):
         self.submit(scope="b", key="", target="1")
         self.wait_for_records(["kb hit", "jb hit"])
 
+    @long_tier
     def test_covers_all_partitions_unless_the_view_has_a_position(self):
         self.cluster.run("topic", "create", "clicks", "--partitions", 2)
         self.append([{"topic": "clicks:1", "data": "needle"}, {"topic": "clicks", "data": "hay"}])
@@ -151,6 +156,7 @@ class Search(RecordsTest):
         self.wait_for_text("#record pre", "hay")
         self.wait_for_text("#heading", "Newest records in clicks@0")
 
+    @long_tier
     def test_pages_through_the_matches_in_both_directions(self):
         self.append_numbered(12_000, "&topic=t")
         matches = [text for text in numbered(1, 12_000) if "00" in text]
@@ -161,6 +167,7 @@ class Search(RecordsTest):
                 self.click(button)
                 self.wait_for_records(matches[start:start + 50])
 
+    @long_tier
     def test_shows_its_progress_and_can_be_stopped(self):
         self.append_numbered(5000)
         self.wait_for_rows("records", [0], [["5000"], ["4999"], ["4998"]])

@@ -20,7 +20,6 @@ from tests.harness.tiers import long_tier
 FOUND = "document.getElementById('findings')"
 
 
-@long_tier
 class Dashboard(PageTest):
     def setUp(self):
         self.open(Cluster(3))
@@ -68,6 +67,7 @@ class Dashboard(PageTest):
         self.assertRegex(failover, rf"^Leader {old} became unreachable, and {new} was elected leader \(term \d+\)\.$")
         self.assertEqual([text for text in rows if "disconnected" in text], [])
 
+    @long_tier
     def test_a_connection_that_is_replaced_during_startup_is_not_an_incident(self):
         def rows(*steps):
             events = [{"time_ms": time_ms, "member": member, "event": event, "fields": {"peer": peer}}
@@ -80,6 +80,7 @@ class Dashboard(PageTest):
         self.assertIn("n2 was disconnected from n1.", rows(*lost))
         self.assertIn("n2 was disconnected from n1.", rows(*lost, (50, "n2", "recovered", None), linked))
 
+    @long_tier
     def test_a_leader_that_lost_its_quorum_is_not_called_unreachable(self):
         def last_election(*steps):
             events = [{"time_ms": seconds * 1000, "member": member, "event": event, "fields": fields}
@@ -95,6 +96,7 @@ class Dashboard(PageTest):
                              cause + "n1 was elected leader (term 2).")
         self.assertIn("n1 became unreachable", last_election(*steps, (61, "n1", "recovered", {})))
 
+    @long_tier
     def test_pages_and_filters_records(self):
         browser = self.browser
         self.cluster.run("append", *(f"Job {number}" for number in range(1, 121)))
@@ -111,6 +113,7 @@ class Dashboard(PageTest):
         self.submit(filter="")
         browser.wait(f"{RECORDS}.length === 50 && {RECORDS}[0] === 'Job 120'", "the newest records")
 
+    @long_tier
     def test_links_to_a_record_and_formats_json(self):
         browser = self.browser
         self.cluster.run("append", '{"id":12345678901234567890,"a":[{},"<img src=x>, \\"\u202e"]}')
@@ -125,6 +128,7 @@ class Dashboard(PageTest):
         browser.run("location.hash = '#record=99'")
         self.wait_for_text("#record", "This record does not exist yet.")
 
+    @long_tier
     def test_lists_cursors_with_lag(self):
         self.cluster.run("append", "a", "b", "c")
         self.cluster.run("cursor", "set", "done", "4")
@@ -135,6 +139,7 @@ class Dashboard(PageTest):
         self.assertEqual((slow[:3], done), (["slow", "2", "2"], ["done", "4", "0", "caught up"]))
         self.assertRegex(slow[3], r"^[\d.]+ s$")
 
+    @long_tier
     def test_shows_a_partitioned_topic_as_one(self):
         browser = self.browser
         self.cluster.run("topic", "create", "clicks", "--partitions", 1024)  # more than one page of the list
@@ -164,6 +169,7 @@ class Dashboard(PageTest):
         browser.run("modules.topic_facts.loadTopicFacts(new AbortController().signal)")
         self.assertTrue(browser.run(menu + ".hidden"))
 
+    @long_tier
     def test_shows_keys_headers_and_tombstones(self):
         def fields_of(lsn):
             browser.run(f"location.hash = '#record={lsn}'")
@@ -281,6 +287,7 @@ class Dashboard(PageTest):
         })""")
         self.assertEqual((blocked, browser.run("window.owned")), ("script-src-elem", None))
 
+    @long_tier
     def test_warns_when_updates_stop(self):
         browser = self.browser
         os.kill(int((self.cluster.dir / "n1" / "raftgate.pid").read_text()), signal.SIGKILL)
@@ -290,12 +297,14 @@ class Dashboard(PageTest):
         self.cluster.run("start")
         browser.wait(f"{STATE} === 'demo is healthy'", "updates to resume")
 
+    @long_tier
     def test_distinguishes_unreachable_cluster_from_unreachable_gateway(self):
         self.cluster.kill(*self.cluster.names)
         self.browser.wait(f"{STATE} === 'demo is unknown'", "an unknown cluster state on the page")
         time.sleep(5)  # the status does not change, so the stream sends no events
         self.assertEqual(self.browser.run(STATE), "demo is unknown")
 
+    @long_tier
     def test_reconnects_when_stream_stalls(self):
         """The gateway still responds on other connections, which must not make a stale status look current."""
         with LossyProxy(self.url) as lossy:
@@ -306,6 +315,7 @@ class Dashboard(PageTest):
             self.cluster.kill(next(name for name in self.cluster.names if name != self.cluster.leader()))
             self.browser.wait(f"{STATE} === 'demo is degraded'", "an update on a new stream")
 
+    @long_tier
     def test_discards_records_when_cluster_changes(self):
         self.cluster.run("append", "old")
         self.browser.wait(f"{RECORDS}[0] === 'old'", "the record on the page")
@@ -314,12 +324,14 @@ class Dashboard(PageTest):
         other.run("append", "new")
         self.browser.wait(f"{RECORDS}.join() === 'new'", "the other record on the page")
 
+    @long_tier
     def test_discards_records_after_a_trim(self):
         self.cluster.run("append", "secret")
         self.browser.wait(f"{RECORDS}.includes('secret')", "the record")
         self.cluster.run("trim", "--before", "end", "--yes")
         self.browser.wait(f"!{RECORDS}.includes('secret')", "the removal of the record")
 
+    @long_tier
     def test_works_on_narrow_screen_and_with_keyboard(self):
         browser = self.browser
         self.cluster.run("append", *range(1, 101))
@@ -402,7 +414,6 @@ class Layout(PageTest):
         browser.wait("location.hash === '' && document.activeElement.matches('#records')", "the focus in the records")
 
 
-@long_tier
 class KafkaDashboard(PageTest):
     def setUp(self):
         self.open(KafkaCluster(1))
@@ -432,6 +443,7 @@ class KafkaDashboard(PageTest):
         self.assertEqual(browser.run("[document.images.length, document.documentElement.scrollWidth <= 320]"),
                          [0, True])
 
+    @long_tier
     def test_shows_the_settings_that_a_kafka_client_gave_a_topic(self):
         def text(value):
             return struct.pack(">h", len(value)) + value

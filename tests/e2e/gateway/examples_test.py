@@ -10,10 +10,8 @@ import unittest
 
 from client.python import raftd
 from tests.harness.cluster import ENVIRONMENT, ROOT, TIMEOUT, Cluster, main
-from tests.harness.tiers import long_tier
 
 
-@long_tier
 class Examples(unittest.TestCase):
     def setUp(self):
         self.cluster = self.enterContext(Cluster(1))

@@ -211,7 +211,6 @@ class Changes(unittest.TestCase):
                 self.assertIn("127.0.0.1:81 uses a privileged port", run_unprivileged(command))
 
 
-@long_tier
 class Monitoring(unittest.TestCase):
     def test_a_gateway_that_is_down_is_reported_everywhere(self):
         down = 'raftd_gateway_up{cluster="demo",member="n2"} 0\n'
@@ -246,6 +245,7 @@ class Monitoring(unittest.TestCase):
             for files in ([], ["n2"], ["n2/gateway.toml"], ["edge.toml"]):
                 self.assertEqual(cluster.run("config", "check", *files, check=2).stderr.count("expected a list"), 2)
 
+    @long_tier
     def test_start_replaces_a_gateway_that_hangs(self):
         with Cluster(1) as cluster:
             pid = gateway_pid(cluster, "n1")
@@ -255,6 +255,7 @@ class Monitoring(unittest.TestCase):
             self.assertFalse(running(pid))
             self.assertEqual(states(cluster), {"n1": "up"})
 
+    @long_tier
     def test_a_rolling_restart_stops_if_a_gateway_does_not_come_back(self):
         with Cluster(3, gateways=3) as cluster:
             kill_gateway(cluster, "n1")

@@ -228,7 +228,6 @@ class ExactlyOnce(unittest.TestCase):
             self.assertEqual(read, [(i, b"%d" % i) for i in range(1, RECORDS + 1)])
 
 
-@long_tier
 @unittest.skipUnless(PROGRAM, "NOT TESTED: the dashboard over HTTPS (chromium-headless-shell is not installed)")
 class Dashboard(unittest.TestCase):
     def test_token_is_remembered_across_reloads(self):

@@ -64,7 +64,6 @@ class Node(unittest.TestCase):
     def test_slow_links(self):
         self.run_script("slow.mjs")
 
-    @long_tier
     def test_faulty_proxy(self):
         with Cluster(1, start=False) as cluster:
             self.run_script("proxy.mjs", start(cluster), cluster.dir)
@@ -74,14 +73,12 @@ class Node(unittest.TestCase):
         with Cluster(3, start=False, gateways=3, election_timeout=IMPATIENT) as cluster:
             self.run_script("crashes.mjs", start(cluster), cluster.dir)
 
-    @long_tier
     def test_tls_and_tokens(self):
         with Cluster(1, start=False, flags=["--tls"]) as cluster:
             urls = start(cluster)
             for authority in "", str(cluster.dir / "tls/clients-ca.pem"):
                 self.run_script("tls.mjs", urls, cluster.dir, NODE_EXTRA_CA_CERTS=authority)
 
-    @long_tier
     def test_the_programs_of_the_guide(self):
         cluster = self.enterContext(Cluster(1))
         blocks = re.findall(r"^```js\n(.*?)^```", (ROOT / "docs/guides/javascript.md").read_text(), re.M | re.S)
@@ -94,7 +91,6 @@ class Node(unittest.TestCase):
         self.assertEqual((process.communicate(timeout=TIMEOUT)[0], process.returncode), ("1 hello\nsending hello\n", 0))
         self.assertEqual([data for _, data in cluster.records("n1")], ["hello", "paid", "-5", "+5"])
 
-    @long_tier
     def test_two_payment_services_neither_overdraw_nor_book_twice(self):
         self.assertLessEqual(len((ROOT / "examples/payments.mjs").read_text().splitlines()), 45)
         cluster, ports = self.enterContext(Cluster(1)), (BASE_PORT + 298, BASE_PORT + 299)
@@ -117,7 +113,6 @@ class Files(http.server.SimpleHTTPRequestHandler):
         pass
 
 
-@long_tier
 @unittest.skipUnless(PROGRAM, "NOT TESTED: the JavaScript client in a browser (requires chromium-headless-shell)")
 class Chromium(unittest.TestCase):
     def test_a_page_of_another_origin_fails_over(self):

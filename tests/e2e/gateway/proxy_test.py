@@ -35,7 +35,6 @@ def stop_gateway(cluster, number):
     until(lambda: not running(pid), "the exit of the gateway")
 
 
-@long_tier
 class Proxies(unittest.TestCase):
     def start(self, program, configuration, *arguments, tls=False):
         path = shutil.which(program, path=os.environ["PATH"] + ":/usr/sbin")
@@ -113,12 +112,14 @@ class Proxies(unittest.TestCase):
         self.start_nginx(documented("nginx").replace("location / {", "location / { proxy_max_temp_file_size 0;"))
         self.check_proxy(lines_per_append=300)
 
+    @long_tier
     def test_nginx_with_a_bare_proxy_pass(self):
         """Without temporary files, nginx cannot download the whole export before the gateway is killed."""
         self.start_nginx(f"server {{ listen 127.0.0.1:{PROXY_PORT}; proxy_max_temp_file_size 0;"
                          f"location / {{ proxy_pass http://127.0.0.1:{GATEWAY_PORT}; }} }}")
         self.check_proxy(lines_per_append=100)
 
+    @long_tier
     def test_nginx_to_a_gateway_with_tls(self):
         self.start_nginx(documented("nginx").replace(
             "proxy_pass http:", "proxy_max_temp_file_size 0; proxy_ssl_protocols TLSv1.3; proxy_pass https:"), tls=True)

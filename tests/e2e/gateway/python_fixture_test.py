@@ -183,7 +183,6 @@ class Fixture(unittest.TestCase):
             self.assertEqual(done.returncode, code, done.stderr)
             self.assertEqual(self.find_leftovers(), [])
 
-    @long_tier
     def test_the_fixture_of_the_guide(self):
         python = find_pytest()
         if python is None:

@@ -111,7 +111,6 @@ def collect_lines(stream):
     return lines
 
 
-@long_tier
 class Recipes(unittest.TestCase):
     @classmethod
     def setUpClass(cls):
@@ -305,6 +304,7 @@ class Recipes(unittest.TestCase):
         self.write_prices(**dict.fromkeys("abcdefghijklm", "1"))
         self.assertEqual(look_up("tea", "a"), ["(none)", "1"])
 
+    @long_tier
     def test_watch_continues_through_compaction_and_a_leader_change(self):
         self.reset_prices()
         proxy = self.enterContext(ReadProxy(self.cluster.url()))
@@ -341,6 +341,7 @@ class Recipes(unittest.TestCase):
         proxy.loses = ""
         expect(b="2")
 
+    @long_tier
     def test_newest_values_refuses_a_rule_that_removes_tombstones(self):
         self.reset_prices(tombstone_age="1d")
         self.write_prices(tea="1")

@@ -30,7 +30,6 @@ input(type="imkafka" broker={brokers} topic="syslog" consumergroup="rsyslog" rul
 """
 
 
-@long_tier
 class Clients(unittest.TestCase):
     @classmethod
     def setUpClass(cls):
@@ -46,6 +45,7 @@ class Clients(unittest.TestCase):
     def test_kafka_python(self):
         print(self.run_client(DEBIAN_PYTHON, "-I", "-B", HERE / "kafka_python_client.py"), end="")
 
+    @long_tier
     def test_kafkajs(self):
         modules = install_kafkajs(self.cluster.work / "npm")
         self.assertEqual(self.run_client("node", HERE / "kafkajs_client.cjs", NODE_PATH=modules), "passed\n")

@@ -68,7 +68,6 @@ class Member:
                                         allowed=[REBALANCING, ILLEGAL_GENERATION])[1]
 
 
-@long_tier
 @unittest.skipUnless(confluent and batches, "NOT TESTED: Kafka's frameworks (a Python client for Kafka is missing)")
 class Frameworks(unittest.TestCase):
     def setUp(self):
@@ -263,6 +262,7 @@ class Frameworks(unittest.TestCase):
             self.trim()
         yield 2
 
+    @long_tier
     def test_connect(self):
         topics = {"connect-offsets": 25, "connect-status": 5, "connect-configs": 1}
         protocols = ["sessioned", "compatible", "default"]
@@ -313,6 +313,7 @@ class Frameworks(unittest.TestCase):
         self.assertEqual(self.own_settings(target), self.own_settings(source))
         self.producer.list_topics(target, TIMEOUT)
 
+    @long_tier
     def test_mirror_maker(self):
         """One cluster is both the source `a` and the target `b`."""
         progress, syncs, checkpoints = "mm2-offsets.a.internal", "mm2-offset-syncs.b.internal", "a.checkpoints.internal"

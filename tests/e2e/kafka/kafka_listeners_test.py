@@ -93,7 +93,6 @@ class Listeners(unittest.TestCase):
             self.assertIn("no_coordinator: Kafka consumer groups have no coordinator: no broker has the append",
                           cluster.run("why", check=10).stdout)
 
-    @long_tier
     def test_a_standalone_gateway_is_a_broker_only_with_an_id(self):
         with KafkaCluster(1) as cluster:
             _, log = start_standalone(self, cluster, "--listen", "127.0.0.1:0", "--kafka", FIRST)

@@ -95,6 +95,7 @@ class Recover(unittest.TestCase):
         cluster.dir = into
         cluster.run("start")
 
+    @long_tier
     def test_archives_survive_repeated_recovery_and_restore(self):
         with Cluster(3) as cluster:
             for begin in (0, 100):

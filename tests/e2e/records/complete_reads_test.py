@@ -93,7 +93,6 @@ class CompleteReads(unittest.TestCase):
             self.assertRaisesRegex(raftd.Refused, "t@0", call)
         self.assertEqual((self.read("topic=*"), self.read("topic=t@0")), (["zero", "one"], ["zero"]))
 
-    @long_tier
     def test_a_partition_or_all_partitions_can_be_named(self):
         self.run_line("topic create t u v w --partitions 3")
         self.run_line("append --topic t plain")

@@ -18,7 +18,6 @@ def line(**fields):
     return (json.dumps(fields) + "\n").encode()
 
 
-@long_tier
 class InputLimits(unittest.TestCase):
     @classmethod
     def setUpClass(cls):
@@ -38,6 +37,7 @@ class InputLimits(unittest.TestCase):
         self.assertEqual((done.returncode, words in done.stderr + done.stdout), (USAGE, True), done.stderr[:500])
         self.assertEqual(self.effects(), before)
 
+    @long_tier
     def test_endless_input(self):
         atomic = "| raftctl append --atomic --format jsonl"
         for command, words in (
@@ -70,6 +70,7 @@ class InputLimits(unittest.TestCase):
                     self.assertEqual((status in (400, 413), words in text), (True, True), text)
         self.assert_refused(f"raftctl append --header h={'v' * 100_000} x", "headers of a record")
 
+    @long_tier
     def test_both_interfaces_accept_the_largest_record_with_any_escapes(self):
         record = {"key": "k" * 1000, "headers": [{"name": "", "value": None}] * 32_768, "data": "\0" * MIB}
         self.file.write_bytes(line(**record))
@@ -80,10 +81,12 @@ class InputLimits(unittest.TestCase):
         copies = self.cluster.run("tail", "--topic", "large", "-o", "jsonl").stdout.splitlines()
         self.assertEqual([record.items() <= json.loads(copy).items() for copy in copies], [True, True])
 
+    @long_tier
     def test_a_file_with_too_many_topics(self):
         self.file.write_bytes(b"".join(line(topic=f"t{number}", key="", data="") for number in range(100_001)))
         self.assert_refused(f"raftctl append --format jsonl --file {self.file}", "more than 100000 topics")
 
+    @long_tier
     def test_settings_files(self):
         file = self.cluster.work / "cluster.toml"
         for text, words in (("k" * 15 * MIB + " = 1", "larger than 256KiB"),

@@ -225,7 +225,6 @@ class Input(unittest.TestCase):
                 self.request("/v1/records?" + query, data.encode())
             self.assertEqual(self.pairs(), keyed)
 
-    @long_tier
     def test_a_plus_in_a_query_is_a_space_except_in_a_zone(self):
         self.request("/v1/records?record_key=Ann+Lee%2B&header=a+b=c+d", b"x")
         self.assertEqual([(r["key"], r["headers"]) for r in self.records()],
@@ -243,7 +242,6 @@ class Input(unittest.TestCase):
         self.cluster.run("append", "--header", "app:url=http://a", "x")
         self.assertEqual([r["headers"] for r in self.records()], [[{"name": "app:url", "value": "http://a"}]])
 
-    @long_tier
     def test_an_age_that_deletes_cannot_be_read_as_months(self):
         for line in ("retention set --age 6m --yes", "retention set --topic t --age 1y6m --yes",
                      "retention set --topic t --compact --tombstone-age 6m --yes", "trim --before -6m --yes",

@@ -61,7 +61,6 @@ class Intent(unittest.TestCase):
         self.assertIn("delete partition 0 of topic t with", self.run_line("topic delete t@0 --dry-run").stdout)
         self.assertIn("deleted partition 0 of topic t;", self.run_line("topic delete t@0 --yes").stdout)
 
-    @long_tier
     def test_a_read_without_a_start_returns_all_that_the_log_has(self):
         self.run_line("append", stdin="".join(f"{number}\n" for number in range(1, 26)))
         self.run_line("trim --before 3 --yes")
@@ -104,7 +103,6 @@ class Intent(unittest.TestCase):
         self.assertRegex(self.run_line("checkpoint delete 1 --yes", check=USAGE).stderr, "shop\nhint: .*--name")
         self.run_line("checkpoint delete 1 --yes --name shop")
 
-    @long_tier
     def test_a_restore_asks_before_it_ends_ahead_of_its_lsn(self):
         self.run_line("append a")
         self.run_line("append b c --atomic")

@@ -113,7 +113,6 @@ class KeyReads(unittest.TestCase):
         for key in "k" * 6144, b"\xff" * 2048:
             self.assertEqual(list(self.log.tail(topic="t", key=key)), [])
 
-    @long_tier
     def test_a_history_with_a_loss_fails_with_a_way_out(self) -> None:
         self.put("t", "k=1", "other=2", "k=3")
         self.ctl("trim --topic t --before 2 --yes")
@@ -126,7 +125,6 @@ class KeyReads(unittest.TestCase):
         loss = json.load(refusal)["error"]["accepted_loss"]
         self.assertEqual(self.open(f"records?topic=t&record_key=k&format=lines&accepted_loss={loss}").read(), b"3\n")
 
-    @long_tier
     def test_an_event_stream_resumes_only_in_its_topic(self) -> None:
         def open_stream(**headers: str) -> Any:
             return self.open("records?topic=t&record_key=k", {"Accept": "text/event-stream", **headers})
@@ -151,7 +149,6 @@ class KeyReads(unittest.TestCase):
         self.assertEqual(open_stream(**{"Last-Event-ID": event_id}).status, 404)
         self.assertEqual(self.log.get("end", topic="t", key="k").data, b"6")
 
-    @long_tier
     def test_python_follows_a_key_into_a_new_topic_and_through_a_restart(self) -> None:
         early = self.enterContext(raftd.Log(self.cluster.url())).tail("end", True, topic="t", key="k", timeout=TIMEOUT)
         self.put("t", "k=1", "k=2", "other=3")
@@ -166,7 +163,6 @@ class KeyReads(unittest.TestCase):
         self.put("t", "k=6")
         self.assertRaisesRegex(raftd.Refused, "deleted", next, late)
 
-    @long_tier
     def test_async_python_reads_by_key(self) -> None:
         async def read() -> list[raftd.Record]:
             async with raftd.AsyncLog(self.cluster.url(), timeout=TIMEOUT) as log:
@@ -186,7 +182,6 @@ class KeyReads(unittest.TestCase):
         self.assertEqual(self.log.get("end", topic="t", key="k").lsn, 3)
 
 
-@long_tier
 @requires_kcat
 class KafkaRecords(unittest.TestCase):
     def test_a_key_is_found_in_the_partition_that_its_producer_chose(self) -> None:

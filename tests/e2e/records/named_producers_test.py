@@ -177,7 +177,6 @@ class Resuming(unittest.TestCase):
             cluster.run(*command)
             self.assertEqual(data_of(cluster), ["a", "b", "c"])
 
-    @long_tier
     def test_a_name_that_a_restore_has_cut_off_never_resumes(self) -> None:
         with Cluster(1, gateways=0) as cluster:
             (cluster.work / "input").write_text("same\n" * 4)

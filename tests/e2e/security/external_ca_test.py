@@ -286,9 +286,9 @@ class Startup(unittest.TestCase):
             self.assertIn("needs a signing secret", cluster.run("start", check=False).stderr)
 
 
-@long_tier
 @requires_openssl
 class Reloading(unittest.TestCase):
+    @long_tier
     def test_bad_files_keep_the_old_keys_and_lists_are_reloaded(self):
         with ExternalCluster(1) as cluster:
             directory, renewed = cluster.dir / "n1/tls", cluster.ca.issue("n1.raftd.test", "IP:127.0.0.1")
@@ -305,6 +305,7 @@ class Reloading(unittest.TestCase):
             with cluster.http(cluster.holder("new.corp.test")) as log:  # retries until the gateway has the list
                 log.append("by a new client")
 
+    @long_tier
     def test_status_watch_uses_the_current_files(self):
         with ExternalCluster(1) as cluster:
             holder = cluster.holder("reader.corp.test")
@@ -313,6 +314,7 @@ class Reloading(unittest.TestCase):
                 install(holder, cluster.ca.issue("other.corp.test"))
                 until(lambda: "access denied" in watch.stdout.readline(), "the use of the new certificate")
 
+    @long_tier
     def test_connections_outlive_the_certificates_that_opened_them(self):
         with ExternalCluster(3) as cluster, cluster.spawn("raftctl", "tail", "-f", "--from", "first") as tail:
             def check(record):

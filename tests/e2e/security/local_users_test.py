@@ -221,7 +221,6 @@ class Ports(LocalUsersTest):
             self.assert_refuses(STRANGER, PEER)
             self.assertEqual(request(STRANGER, READ)[0], 403)
 
-    @long_tier
     def test_a_standalone_gateway_does_not_lend_its_access(self):
         with Cluster(1) as cluster:
             cluster.run("append", "secret")

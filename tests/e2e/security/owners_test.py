@@ -107,7 +107,6 @@ class Owners(unittest.TestCase):
             cluster.run("--credentials", "other-tls", "cursor", "set", "job", 1, check=DENIED)
             cluster.run("checkpoint", "get", "--name", "audit", check=CONFLICT)
 
-    @long_tier
     def test_a_reader_cannot_move_or_delete_the_offsets_of_another(self):
         def settings(name, permissions):
             return {"bootstrap.servers": self.cluster.bootstrap(), "log_level": 2, "security.protocol": "sasl_ssl",

@@ -96,7 +96,6 @@ class Sharing(unittest.TestCase):
                      "append --topic secret x", "cursor set other 1 --topic shop.b", "topic delete secret --yes"):
             self.assertIn("hint: ", run(line, check=DENIED).stderr, line)
 
-    @long_tier
     def test_a_read_by_key_needs_a_read_grant(self):
         for topic in "keyed.a", "keyed.b":
             self.cluster.run("append", "--topic", topic, "--key", "k", topic)
@@ -215,7 +214,6 @@ class Sharing(unittest.TestCase):
                 call()
             self.assertEqual(raised.exception.code, "denied")
 
-    @long_tier
     @requires_kcat
     def test_kcat_gets_the_standard_errors(self):
         flags = [f"-X{key}={value}" for key, value in self.kafka_settings("cat").items()]
@@ -226,7 +224,6 @@ class Sharing(unittest.TestCase):
             self.assertIn("Topic authorization failed", done.stderr, words)
         self.assertIn("cursor grant", self.cluster.kcat(*flags, "-G", "secret", "-e", "cat.a", check=1).stderr)
 
-    @long_tier
     @unittest.skipUnless(confluent, "NOT TESTED: rules with python3-confluent-kafka (it is not installed)")
     def test_only_an_admin_creates_a_topic_that_overrides_a_rule(self):
         self.cluster.run("retention", "set", "--topic", "ledger.*", "--age", "7y")

@@ -51,7 +51,6 @@ class Generations(unittest.TestCase):
             done = restore(self.cluster, self.directory, "../new", "--dry-run", *flags, check=code)
             self.assertIn(previous, done.stderr)
 
-    @long_tier
     def test_only_keep_deletes_generations(self):
         for record in "abcd":
             self.save(record=record)

@@ -43,7 +43,6 @@ def replace_directory(source: Path, target: Path) -> None:
     shutil.copytree(source, target)
 
 
-@long_tier
 class KeyIndex(unittest.TestCase):
     def test_damaged_run_is_reported_and_replaced(self) -> None:
         with Cluster(1) as cluster:
@@ -63,6 +62,7 @@ class KeyIndex(unittest.TestCase):
             restart(cluster)
             until(lambda: not runs(cluster), "the removal of the index")
 
+    @long_tier
     def test_runs_from_before_a_rollback_are_discarded(self) -> None:
         # With the same count, the foreign run ends exactly at the state. Otherwise the member has to read an entry.
         for keys in "ab", "abcd":
@@ -90,6 +90,7 @@ class KeyIndex(unittest.TestCase):
                     self.assertEqual(append_first(cluster, "t", key), lsn)
                 self.assertEqual(find_corrupt_files(cluster, 0), [])
 
+    @long_tier
     def test_runs_survive_a_kill(self) -> None:
         with Cluster(1, gateways=0) as cluster:
             first = append_first(cluster, "t", "first")
@@ -105,6 +106,7 @@ class KeyIndex(unittest.TestCase):
             self.assertNotIn("key_index_corrupt", (cluster.dir / "n1" / "raftd.log").read_text())
             self.assertIn(run, runs(cluster))
 
+    @long_tier
     def test_unreadable_archive_blocks_only_the_keys_that_it_may_have(self) -> None:
         with Cluster(1, start=False, gateways=0) as cluster:
             small_log(cluster, keep="1MiB")
@@ -125,6 +127,7 @@ class KeyIndex(unittest.TestCase):
             until(lambda: f"is LSN {old}, not 0" in expect_absent(cluster, "old", "k"), "the rows of the archive")
             self.assertEqual(append_first(cluster, "old", "k"), old)
 
+    @long_tier
     def test_member_that_missed_a_deletion_leads_after_the_tombstone_is_gone(self) -> None:
         with Cluster(3, start=False, gateways=0) as cluster:
             small_log(cluster, keep="1MiB")

@@ -37,7 +37,6 @@ class ListingServer(StubServer):
         return error_of(500, "InternalError") if is_lost else response
 
 
-@long_tier
 class Servers(unittest.TestCase):
     def setUp(self):
         self.server = self.enterContext(ListingServer())
@@ -82,11 +81,13 @@ class Servers(unittest.TestCase):
                           for _, headers in self.server.requests}
                 self.assertEqual(scopes, {expected} - {None})
 
+    @long_tier
     def test_timeout_covers_a_slow_listing(self):
         self.save()
         self.server.on_listing = lambda prefix: time.sleep(12 if prefix.endswith("snapshots/") else 0)
         self.cluster.run("snapshot", "inspect", LOCATION, "--timeout", "5m")
 
+    @long_tier
     def test_expiry_does_not_list_the_log_that_it_has_deleted(self):
         keys = []
         for _ in range(3):
@@ -97,6 +98,7 @@ class Servers(unittest.TestCase):
         self.assertEqual(self.server.skipped & set(keys[:-1]), set())
         self.assertEqual(self.server.list("demo/log/"), {})
 
+    @long_tier
     def test_single_saves_delete_a_log_object_that_arrives_late(self):
         def expire(key):
             until(lambda: self.save("--keep", "1s") and key not in self.server.objects, f"{key} has expired")
@@ -109,6 +111,7 @@ class Servers(unittest.TestCase):
         append(self.cluster, *"d" * 600)  # enough entries for a rescan
         expire(key)
 
+    @long_tier
     def test_only_temporary_errors_are_retried(self):
         for status, code, exit_code in [(400, "ThrottlingException", 0), (200, "InternalError", 0),
                                         (501, "NotImplemented", 2)]:
@@ -118,6 +121,7 @@ class Servers(unittest.TestCase):
                 self.server.on_request = lambda method, _, left=responses: method == "PUT" and left and left.pop()
                 self.save(check=exit_code or True)
 
+    @long_tier
     def test_bucket_may_forbid_overwriting(self):
         self.server.on_request = lambda method, key: (method == "PUT" and key in self.server.objects
                                                       and error_of(403, "AccessDenied"))
@@ -130,12 +134,14 @@ class Servers(unittest.TestCase):
         self.save()
         self.assertEqual(start_restored(self.cluster), {1: "a", 2: "b"})
 
+    @long_tier
     def test_refusal_by_a_proxy_is_not_blamed_on_the_key(self):
         self.server.on_request = lambda *_: (403, b"<html>Access denied</html>")
         with self.server.configured(http_proxy=self.server.environment["AWS_ENDPOINT_URL"], no_proxy="",
                                     AWS_ENDPOINT_URL=f"http://127.0.0.1:{BASE_PORT + 292}"):
             self.assertRegex(self.save(check=9).stderr, "status 403.*\nhint: check the proxy in http_proxy")
 
+    @long_tier
     def test_log_object_of_an_earlier_cluster_is_refused(self):
         append(self.cluster, *"bcdefgh")
         key = self.upload_log_object()
@@ -155,6 +161,7 @@ class Servers(unittest.TestCase):
             saver.wait_for(1)
         self.assertEqual(start_restored(self.cluster), {1: "new"})
 
+    @long_tier
     def test_status_shows_the_location_that_is_behind(self):
         with StubServer(BASE_PORT + 291) as other, Saver(self.cluster) as saver:
             with other.configured(), Saver(self.cluster) as dying:
@@ -178,12 +185,15 @@ class Servers(unittest.TestCase):
             # On a slow machine, the other snapshot has expired by now.
             until(lambda: re.search(f"{key} is missing|lost all of its snapshots", saver.errors()), "the warning")
 
+    @long_tier
     def test_maintenance_reports_a_lost_manifest(self):
         self.check_loss_is_reported("demo/snapshots/")
 
+    @long_tier
     def test_maintenance_reports_a_lost_log_object(self):
         self.check_loss_is_reported("demo/log/")
 
+    @long_tier
     def test_new_saver_reports_a_gap_in_the_log(self):
         lost = self.upload_log_object()
         self.upload_log_object()

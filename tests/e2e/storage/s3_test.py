@@ -180,7 +180,6 @@ class Commands(unittest.TestCase):
                 self.assertNotIn("restorable", cluster.run("status", "--check", check=10).stdout)
                 self.assertEqual((saver.stop(), set(methods)), (0, {"GET"}))
 
-    @long_tier
     def test_keep_spares_the_only_good_backup(self):
         with Cluster(1, gateways=0) as cluster:
             for record in "ab":
@@ -572,7 +571,6 @@ class Commands(unittest.TestCase):
         self.assertIn("does not contain", raftctl("snapshot", "inspect", "s3://backups/a:b@c", check=6).stderr)
 
 
-@long_tier
 class Holds(unittest.TestCase):
     def setUp(self):
         self.server = self.enterContext(StubServer())
@@ -589,6 +587,7 @@ class Holds(unittest.TestCase):
             self.cluster.run("cursor", "delete", "reader", "--yes")
             until(lambda: cursors(self.cluster).get("reader", 0) >= 3, "the hold")
 
+    @long_tier
     def test_saver_warns_only_if_it_takes_over_the_hold_of_another(self):
         self.cluster.run("cursor", "set", "backup", 1, "--hold")
         with Saver(self.cluster, "--hold", "backup") as saver:
@@ -601,6 +600,7 @@ class Holds(unittest.TestCase):
             self.assertEqual(saver.stop(), 4)
             self.assertNotIn("taking over", saver.errors())
 
+    @long_tier
     def test_failing_saver_warns_if_its_hold_has_passed_it_or_is_gone(self):
         for change in (["set", "backup", "end", "--hold"], ["delete", "backup"]):
             self.server.is_full = False

@@ -9,7 +9,8 @@ import runpy
 from tree import rule
 
 # The linter runs as a script, so it cannot import from the package `tests`.
-tiers_of_cases = runpy.run_path(str(pathlib.Path(__file__).parents[2] / "harness/tiers.py"))["tiers_of_cases"]
+HARNESS_TIERS = runpy.run_path(str(pathlib.Path(__file__).parents[2] / "harness/tiers.py"))
+tiers_of_cases = functools.cache(HARNESS_TIERS["tiers_of_cases"])
 
 DIRECTORIES = ("backup|base|cli|client|cmake|conf|daemon|docs|examples|gate|gateway|include|io|lib|proto|raft|scripts"
                "|sim|snapshot|state|tests|view|wal")
@@ -186,29 +187,55 @@ def e2e_source(tree, program):
                  if path.endswith(f"/{program}_test.py")), None)
 
 
-@rule("promises", f"{TEST_MAP} lists tests for every guarantee and hazard",
-      {"docs/reference/guarantees.md": "## P1 A\n## P2 B\n", TEST_MAP: "## P1 A\n**Tested by** `e2e.kill`.\n## P2 B\n"})
-def mark_without_test(tree):
+def tiers_of(tree, name):
+    """Returns the tiers in which the test `name` has cases. Knows the tests e2e.*, sim.* and install.*."""
+    kind, program, case, *_ = *name.split("."), "", ""
+    if kind == "e2e":
+        tiers = tiers_of_cases(e2e_source(tree, program) or "")
+        return {tier for each, tier in tiers.items() if not case or each.endswith(f".{case}")}
+    declared = "\n".join(text for _, text in tree.matching("tests/*CMakeLists.txt"))
+    if kind == "sim" and f"raftd_add_sim_test({program} FAST " in declared:
+        return {"fast"}
+    return set(re.findall(rf"_test\({re.escape(name)} (fast|ci|long)\b", declared))
+
+
+def guides_outside_the_gate(tree):
+    text, listed = tree.text.get(TEST_MAP, ""), set()
+    for entry in re.finditer(r"^- (`.*\.md`): (`.*(?:\n  .*)*)", text, re.M):
+        listed.update(re.findall(r"`(.+?)`", entry[1]))
+        for name in re.findall(r"`(.+?)`", entry[2]):
+            if not tiers_of(tree, name) & {"fast", "ci"}:
+                yield TEST_MAP, text.count("\n", 0, entry.start()) + 1, f".ci/run runs no case of {name}"
+    for path, _ in tree.matching("docs/guides/*.md", "docs/recipes/*.md"):
+        if path.removeprefix("docs/") not in listed:
+            yield path, 1, f"this page has no tests in {TEST_MAP}"
+
+
+KILL_TEST = {"tests/e2e/faults/kill_test.py": "class Kill(TestCase):\n    @long_tier\n    def test_slow(self): pass\n"
+                                              "    @fast_tier\n    def test_quick(self): pass\n"}
+
+
+@rule("promises", f"{TEST_MAP} lists tests for every guarantee and hazard, and tests of .ci/run for every guide",
+      {"docs/reference/guarantees.md": "## P1 A\n## P2 B\n", TEST_MAP: "## P1 A\n**Tested by** `e2e.kill`.\n## P2 B\n"},
+      {TEST_MAP: "- `guides/a.md`: `e2e.kill`,\n  `e2e.kill.test_slow`\n", **KILL_TEST},
+      {TEST_MAP: "- `guides/a.md`: `install.a`\n", "tests/CMakeLists.txt": "raftd_add_test(install.a long)\n"},
+      {TEST_MAP: "- `guides/a.md`: `e2e.kill`\n", "docs/recipes/b.md": "# B\n", **KILL_TEST})
+def promise_without_test(tree):
     tested = {mark for mark, (_, tests) in sections(tree, TEST_MAP).items() if tests}
     for path in ("docs/reference/guarantees.md", "docs/internals/hazards.md"):
         for mark, (number, _) in sections(tree, path).items():
             if mark not in tested:
                 yield path, number, f"{mark} has no tests in {TEST_MAP}"
+    yield from guides_outside_the_gate(tree)
 
 
 @rule("fast-tier", "scripts/test checks every guarantee against real processes",
-      {TEST_MAP: "## P1 A\n**Tested by** `e2e.chaos`, `e2e.kill.test_slow`.\n",
-       "tests/e2e/faults/chaos_test.py": "class Chaos(TestCase):\n    def test_slow(self): pass\n",
-       "tests/e2e/faults/kill_test.py": "class Kill(TestCase):\n    def test_slow(self): pass\n"
-                                        "    @fast_tier\n    def test_quick(self): pass\n"})
+      {TEST_MAP: "## P1 A\n**Tested by** `e2e.chaos`, `e2e.kill.test_slow`.\n", **KILL_TEST,
+       "tests/e2e/faults/chaos_test.py": "class Chaos(TestCase):\n    def test_slow(self): pass\n"})
 def guarantee_without_fast_test(tree):
-    def is_fast_end_to_end(name):
-        kind, program, case, *_ = *name.split("."), "", ""
-        tiers = tiers_of_cases(e2e_source(tree, program) or "") if kind == "e2e" else {}
-        return any(tier == "fast" for each, tier in tiers.items() if not case or each.endswith(f".{case}"))
-
     for mark, (number, tests) in sections(tree, TEST_MAP).items():
-        if mark.startswith("P") and not any(is_fast_end_to_end(name) for _, name in tests):
+        end_to_end = (name for _, name in tests if name.startswith("e2e."))
+        if mark.startswith("P") and not any("fast" in tiers_of(tree, name) for name in end_to_end):
             yield TEST_MAP, number, f"{mark} names no end-to-end test of the fast tier"
 
 
