@@ -12,6 +12,35 @@ TailOptions with_key_in_scope(TailOptions options) {
     return options;
 }
 
+/// Members count back from the end, so an earlier `to` would silently leave too few records. Only the records of a key
+/// are counted back from the LSN in `to`.
+bool needs_count_back(const Location& from, const TailOptions& options) {
+    const std::optional<Location>& to = options.to;
+    return from.count() && to && *to != Location::end() && !(options.topic.record_key() && to->number());
+}
+
+/// Opens a tail of the last `count` records up to `options.to`.
+Result<Tail> open_counted_back(Client& client, uint64_t count, TailOptions options) {
+    const Scope& scope = options.topic;
+    if (scope.is_topic()) {  // All numbers must come from the same topic.
+        TRY(topic, client::find_topic(client, scope));
+        options.topic = topic.scope();
+    }
+
+    const Location to = *options.to;
+    TRY(after, client.locate(to.time_ms() ? Location::unix_ms(*to.time_ms() + 1) : Location::end(), scope));
+    const Position last = std::min(after - 1, to.number().value_or(after));
+    if (last == Position{}) return client.tail(Location::end(), options);
+
+    options.to = client::in_scope(last, scope);
+    if (scope.record_key()) return client.tail(Location::last(count), options);
+
+    // A number would fail if the oldest records were trimmed before the tail starts.
+    TRY(first, client.locate(Location::first(), scope));
+    const Position start = last + 1 - std::min(count, raw(last));
+    return client.tail(start <= first ? Location::first() : client::in_scope(start, scope), options);
+}
+
 Result<void> check_tail_arguments(const Location& from, const TailOptions& options, bool can_bound_last) {
     TRY_VOID(check_record_key(options.topic));
     TRY_VOID(client::check_location(from, options.topic));
@@ -21,11 +50,10 @@ Result<void> check_tail_arguments(const Location& from, const TailOptions& optio
         if (*to == Location::first() || to->count() || follows_to_end)
             return error(Errc::bad_input, "a tail can end only at a number, a time or, unless it follows, the end");
 
-        // Members count back from the end, so an earlier `to` would silently leave too few records. Only the records of
-        // a key are counted back from the LSN in `to`.
-        const bool counts_from_to = can_bound_last || (options.topic.record_key() && to->number());
-        if (from.count() && *to != Location::end() && !counts_from_to)
-            return error(Errc::bad_input, "From::last() counts back from the end, so it cannot be combined with `to`",
+        // The lookups of open_counted_back() neither wait for a topic nor work without a leader.
+        const bool can_look_up = !options.follow && !options.max_staleness;
+        if (needs_count_back(from, options) && !can_bound_last && !can_look_up)
+            return error(Errc::bad_input, "From::last() with `to` cannot be combined with follow or max_staleness",
                          "to read the N records that end at `to`, start at the number `to` - N + 1");
     }
 
@@ -100,10 +128,20 @@ Tail Client::tail(const TailOptions& options) {
 
 Tail Client::tail(Location from, const TailOptions& options) {
     if (options.key) return tail(from, with_key_in_scope(options));
-    if (const auto checked = check_tail_arguments(from, options, impl_->can_bound_last); !checked) {
-        Tail invalid(std::make_unique<Tail::Impl>(impl_));
-        invalid.impl_->failure = checked.error();
-        return invalid;
+    if (from == Location::last(0)) from = Location::end();
+    const auto make_failed = [this](const Error& failure) {
+        Tail failed(std::make_unique<Tail::Impl>(impl_));
+        failed.impl_->failure = failure;
+        return failed;
+    };
+    if (const auto checked = check_tail_arguments(from, options, impl_->can_bound_last); !checked)
+        return make_failed(checked.error());
+
+    // A pattern without a key cannot count back, which its stream reports.
+    const bool can_count = !options.topic.is_pattern() || options.topic.record_key();
+    if (needs_count_back(from, options) && can_count && !impl_->can_bound_last) {
+        Result<Tail> counted = open_counted_back(*this, *from.count(), options);
+        return counted ? std::move(*counted) : make_failed(counted.error());
     }
 
     client::TailRequest request = make_tail_request(*impl_, from, options);

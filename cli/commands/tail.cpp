@@ -159,7 +159,11 @@ Result<TailRange> parse_tail_range(const Context& context, const TailFlags& opti
     TRY(to, parse_location(options.to, now_ms));
     if (to == Location::first())
         return error(Errc::bad_input, "invalid value for --to: expected a number, `end` or a time");
-    if (client::is_reversed(range.from, to)) return error(Errc::bad_input, "--to must not be before --from");
+    // A script computes its numbers, and the range may well be empty. Times in the wrong order were probably swapped.
+    if (client::is_reversed(range.from, to)) {
+        if (to.time_ms()) return error(Errc::bad_input, "--to must not be before --from");
+        print_warning(context, "--to is before --from, so the range is empty");
+    }
     range.to = to.number();
     range.to_ms = to.time_ms().value_or(UINT64_MAX);
     return range;

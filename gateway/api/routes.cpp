@@ -95,9 +95,9 @@ const std::vector<Route> kRoutes{
      "Reads a range of records or follows the log. A request with `Accept: text/event-stream` always "
      "follows the log.",
      {{"from", ParamType::location, "where to start: an LSN, `first`, `end`, `@TIME` or `-2h`"},
-      {"last", ParamType::number,
-       "start this many records before the end. Without a start, a read returns all records, or the last 10 if it "
-       "follows"},
+      {"last", ParamType::number_or_zero,
+       "start this many records before the end of the range. Without a start, a read returns all records, or the last "
+       "10 if it follows"},
       {"to", ParamType::location, "where to stop, inclusive: an LSN, `end`, `@TIME` or `-2h`"},
       {"count", ParamType::number, "stop after this many records"},
       {"follow", ParamType::flag, "keep the response open and send new records as they are committed"},
@@ -699,7 +699,7 @@ std::optional<HttpError> check_topic_parameters(const ParsedRequest& parsed) {
     for (const char* name : {"topic_id", "position", "expect_position"})
         if (parsed.has(name) && scope.is_pattern() && !has_topic)
             return bad_request(fmt::format("cannot use `{}` with a pattern", name));
-    if (parsed.has("last") && scope.is_pattern() && !scope.record_key())
+    if (parsed.number("last") != 0 && scope.is_pattern() && !scope.record_key())
         return bad_request("cannot use `last` with a pattern");
     for (const char* name : {"accepted_loss", "as_of"})
         if (parsed.has(name) && !scope.is_pattern())

@@ -251,6 +251,7 @@ private:
                 // The first record after the end time, or the end of the scope, bounds the range. The read itself then
                 // needs a new tail.
                 last_ = count > 0 ? records[0].position_in(scope()) - 1 : tail.last_position();
+                last_ = std::min(last_, query_.tail.to.value_or(kNoLast));
                 close_tail();
             } else if (count > 0) {
                 if (next_ == Position{} && set_start(records[0], tail, now)) return true;
@@ -316,7 +317,7 @@ private:
         const bool has_start = from.number() || from.count() || from == From::first();
         if (!has_result || !has_start || query_.is_single) return;
 
-        const Position end = tail.last_position() + 1;
+        const Position end = std::min(last_, tail.last_position()) + 1;
         Position start = from.number().value_or(std::max(tail.trimmed_before(), Position{1}));
         if (from.count()) start = std::max(start, end - std::min(*from.count(), raw(end)));
 
@@ -406,14 +407,26 @@ private:
     /// Requires that a member has accepted a tail of the reader's pattern.
     Pattern pattern() const { return Pattern::parse(scope().name()).value(); }
 
-    /// Returns true while a range that ends at a time looks up its last position, which the headers need.
-    bool is_finding_end() const { return !query_.tail.follow && query_.to_ms != kUnbounded && last_ == kNoLast; }
+    /// Returns true if `last` counts back from `to`. A member does that only for the records of a key up to an LSN.
+    bool counts_back() const {
+        return query_.tail.from.count() && (query_.to_ms != kUnbounded || (query_.tail.to && !scope().record_key()));
+    }
+
+    /// Returns true while a range looks up its last position, which the headers need if the range ends at a time.
+    bool is_finding_end() const {
+        return !query_.tail.follow && (query_.to_ms != kUnbounded || counts_back()) && last_ == kNoLast;
+    }
 
     /// Returns false if the reader has to wait for memory.
     bool open_tail(Instant now) {
         client::TailRequest options = query_.tail;
         if (is_finding_end()) {
-            options.from = From::unix_ms(query_.to_ms + 1);
+            options.from = query_.to_ms != kUnbounded ? From::unix_ms(query_.to_ms + 1) : From::end();
+            options.to.reset();
+        } else if (next_ == Position{} && counts_back()) {
+            options.to = std::max(last_, Position{1});
+            const Position start = last_ + 1 - std::min(*options.from.count(), raw(last_));
+            if (!scope().record_key()) options.from = is_start_trimmed_ ? From::first() : Location(start);
         } else if (next_ != Position{}) {
             // Following makes a member that lags behind the previous member wait instead of ending early.
             options = {.from = next_, .follow = true, .scope = scope()};
@@ -800,6 +813,13 @@ private:
         }
         if (is_deleted) return respond_error(topic_.deleted_error());
 
+        const bool is_trimmed = failure && failure->reason == Reason::trimmed;
+        if (is_trimmed && counts_back() && !is_start_trimmed_) {
+            is_start_trimmed_ = true;
+            close_tail();
+            return false;
+        }
+
         if (has_begun_ && query_.tail.follow && query_.to_ms != kUnbounded) return finish(now);
         if (has_begun_ && next_ == Position{}) return finish(now);  // `to` was reached before the start time
         if (has_begun_) {  // The member lacks records that the response still needs.
@@ -866,6 +886,7 @@ private:
     client::LeaderTimeout headers_timeout_;  // for the response headers
     const bool is_complete_read_;            // the read is linearizable, and only the end of its scope bounds it
     std::optional<CallerCall> end_query_;    // for check_end()
+    bool is_start_trimmed_ = false;          // the count back from `to` has passed the oldest available record
 
     Position next_{};            // the first record that has not been sent completely; 0 until known
     uint64_t unsent_bytes_ = 0;  // remaining bytes of a partly sent record at next_; otherwise 0

@@ -105,6 +105,7 @@ void ReadQuery::set_range(const ParsedRequest& parsed, int64_t now_ms) {
     const bool reads_all = !tail.follow && !parsed.has("last");
     if (reads_all && tail.scope.is_topic()) tail.from = Position{1};
     if (reads_all && tail.scope.is_log()) tail.from = From::first();
+    if (tail.from == From::last(0)) tail.from = From::end();
     if (parsed.has("from")) tail.from = *view::parse_location(parsed.text("from"), now_ms);
 
     if (!parsed.has("to") || parsed.text("to") == "end") {
@@ -112,17 +113,15 @@ void ReadQuery::set_range(const ParsedRequest& parsed, int64_t now_ms) {
         return;
     }
 
-    // A member counts the records of a key back from the LSN at which the read ends.
     const Location to = *view::parse_location(parsed.text("to"), now_ms);
-    const bool counts_back_from_to = tail.scope.record_key() && to.number() && !tail.follow;
-    if (!parsed.has("from") && !reads_all && !counts_back_from_to)
-        parse_error = bad_request("`to` requires `from` in a read that follows the log or has `last`",
+    if (!parsed.has("from") && tail.follow)
+        parse_error = bad_request("`to` requires `from` in a read that follows the log",
                                   "pass from=first to start at the oldest record");
     if (to == Location::first())
         parse_error = bad_request("invalid value for `to`: expected a number, `end` or a time");
     to_ms = to.time_ms().value_or(kUnbounded);
     tail.to = to.number();
-    if (client::is_reversed(tail.from, to)) parse_error = bad_request("`to` is before `from`");
+    if (to.time_ms() && client::is_reversed(tail.from, to)) parse_error = bad_request("`to` is before `from`");
 }
 
 std::string ReadQuery::id_suffix(uint64_t count_left) const {

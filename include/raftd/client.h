@@ -266,7 +266,7 @@ struct TailOptions {
     bool follow = false;
     /// If set, the tail ends after the record with this number, or before the first record that is newer than this
     /// time. Location::end() is the default, and cannot be combined with `follow`. The other forms are invalid.
-    /// A tail from From::last() cannot end at a time, or at a number unless it has a `key`.
+    /// From::last() counts back from here. With `follow` or `max_staleness`, that requires a `key` and a number.
     std::optional<Location> to = {};
     /// If set, the tail may omit appends that were acknowledged less than this long ago, which usually saves a round
     /// trip to the leader. Must be positive, and cannot be combined with `follow`. milliseconds::max() accepts any
@@ -278,7 +278,7 @@ struct TailOptions {
     ///
     /// If this is a pattern such as `order/*`, the tail returns the records of all matching topics in log order,
     /// including topics that are created later. It omits deleted topics. The start and `to` count in LSNs, and
-    /// From::last() is not supported. A tail that starts at an LSN fails with Reason::trimmed if a matching topic may
+    /// From::last() accepts only 0. A tail that starts at an LSN fails with Reason::trimmed if a matching topic may
     /// have lost records at or after that LSN. The other starts accept earlier losses.
     Scope topic = {};
     /// For a pattern, the loss of records before this LSN is not an error. See Tail::accepted_loss().
@@ -558,7 +558,8 @@ public:
     /// Starts reading the log at `from`. The Tail reports all errors, including invalid arguments. Does not block,
     /// except that a tail that follows from From::end() or From::last() waits for a member to report the end, so that
     /// the tail includes every append that begins after this call. With TailOptions::follow or `max_staleness`, the end
-    /// is the last commit that the serving member knows of, so such a tail can start earlier.
+    /// is the last commit that the serving member knows of, so such a tail can start earlier. A tail from From::last()
+    /// to an earlier end also blocks, while it looks up its start.
     [[nodiscard]] Tail tail(Location from, const TailOptions& options = {});
     /// Returns the position of `location` in the entire log or in `topic`, using linearizable reads. The result is at
     /// most the position after the last record, except that a number is returned without checking that it exists.

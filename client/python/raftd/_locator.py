@@ -68,10 +68,15 @@ class Locator:
             end = self.find_end_of_time(to, topic, end)
 
         if record_key_of(topic) is not None:  # Only a member can count the records of a key.
-            start: dict[str, Any] = {"last": count, "to": end} if count and end else {"from": "end"}
+            start: dict[str, Any] = {"last": count, "to": end} if end else {"from": "end"}
             topic, number, _ = self._locate_in_pattern(start, topic)
             return topic, min(number or end + 1, end + 1), end
         return topic, max(self.find_first(topic), end + 1 - count), end
+
+    def check_start(self, start: int, topic: AnyTopic, query: dict[str, Any]) -> None:
+        """Raises the refusal that a read from the number `start` would get. `query` is from gap_query()."""
+        self._get("/v1/records", {"from": start, "count": 1, "bytes": 1, **topic_query(topic), **query},
+                  read=read_bytes)
 
     def find_last(self, topic: AnyTopic) -> tuple[Any, int]:
         """Returns the current Topic and its last position, or `topic` and the last LSN for the log or a pattern."""

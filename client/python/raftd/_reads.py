@@ -56,9 +56,9 @@ class _TailOptions:
         return is_relative or self.last is not None
 
     def needs_lookup(self) -> bool:
-        """Returns True if one request cannot describe the range. A gateway counts back only from the end, and refuses
-        an end that precedes the start. It also starts a tail that follows without asking the leader."""
-        if self.follow or self.last == 0:
+        """Returns True if one request cannot describe the range. A gateway of 0.6.0 counts back only from the end,
+        and refuses an end that precedes the start. Any gateway starts a tail that follows without asking the leader."""
+        if self.follow:
             return True
         if isinstance(self.start, int) and isinstance(self.to, int):
             return self.to < self.start
@@ -120,8 +120,8 @@ class ReadMethods:
                 False, the tail ends with the record that was last when the tail started. Without `to`, the end of a
                 topic or a pattern moves forward if compaction passes it, so that no key is missing.
             last: If set, the tail starts with the last `last` records up to `to`, or with the first available record
-                if there are fewer. Cannot be combined with `start` or a pattern. Numbers whose records were
-                compacted or deleted count too.
+                if there are fewer. Cannot be combined with `start`, and a pattern accepts only 0. Numbers whose
+                records were compacted or deleted count too.
             to: If set, the tail ends after the record with this number at the latest, or before the first record that
                 is newer than this time. `end` is the default, and cannot be combined with `follow`.
             timeout: The longest wait for each record in seconds, not counting the time in which the record arrives at
@@ -154,7 +154,9 @@ class ReadMethods:
         check_location("start", start)
         if last is not None:
             check_number("last", last, minimum=0)
-            if is_pattern(topic) and record_key_of(topic) is None:
+            if last == 0:
+                start, last = "end", None
+            elif is_pattern(topic) and record_key_of(topic) is None:
                 raise ValueError("last cannot be used with a pattern; start at a time instead")
         if to is not None:
             check_location("to", to)
@@ -237,6 +239,8 @@ class ReadMethods:
         stop = options.to if isinstance(options.to, int) else math.inf
         if options.follow:
             return topic, number or start, stop
+        if isinstance(start, int) and stop < start <= newest:  # The range is empty, but its start must be available.
+            self._look_up(lambda locator: locator.check_start(start, topic, options.query), False, options.timeout)
         if number and options.last is None and isinstance(options.to, str):
             newest = self._look_up(lambda locator: locator.find_end_of_time(str(options.to), topic, newest), False,
                                    options.timeout)

@@ -117,14 +117,14 @@ class TailFlags(unittest.TestCase):
                 "-n 5 --count 2": [64, 65], "--from 60 --count 2": [60, 61], "--from 67 -n all": [67, 68],
                 "--from 3 --to 5 -f": [3, 4, 5], "-n 2 --to 55 -f": [54, 55], "-f --to -1h": [], "--count 0": [],
                 "--count 0 -f": [], "-n 3 --to 55 --stale": [53, 54, 55], "-n 0": [], "--from end": [],
-                "-n 2 --to 55 --strict": [54, 55]}.items():
+                "-n 2 --to 55 --strict": [54, 55], "--from 5 --to 3": [], "--from 5 --to 3 -f": []}.items():
             with self.subTest(line):
                 self.assertEqual([int(text) for text in self.cluster.run("tail", *line.split()).stdout.split()],
                                  expected)
 
     def test_invalid_arguments_are_rejected_before_connecting(self):
         for line in ("tail -n many", "tail -n -1", "tail --from @nonsense", "tail --to nonsense", "tail -n 3 --from 5",
-                     "tail --from 5 --to 3", "tail --from -1h --to -2h", "tail -f -o json", "tail -f --to end",
+                     "tail --from -1h --to -2h", "tail -f -o json", "tail -f --to end",
                      "tail --cursor x -n 3", "tail --max-lag 1s", "tail --data base64", "tail -o json --format nul",
                      "tail --with-lsn --format length", "tail --commit", "get 0", "get x", "get 1 --max-lag 1s",
                      "append --file /no/such/file", "append --file /tmp", "append x --resume", "append --resolve x",

@@ -51,7 +51,7 @@ class Arguments(unittest.TestCase):
         for command in ("snapshot verify short.tar", "snapshot restore short.tar ../x", "snapshot verify missing",
                         "snapshot restore missing ../x", "member apply bad.toml", "member apply missing",
                         "config check bad.toml", "config check missing", "append --file missing", "tail -n x",
-                        "checkpoint put --name app missing --upto 1", "tail --from 2 --to 1", "trim --before 99",
+                        "checkpoint put --name app missing --upto 1", "tail --from -1h --to -2h", "trim --before 99",
                         "debug wal bad.toml"):
             with self.subTest(command):
                 done = self.cluster.run(*command.split(), check=False)

@@ -210,11 +210,11 @@ TEST_F(ClientApi, TailStartsAtEachKindOfPosition) {
 }
 
 // Counting back from the end and stopping at an earlier `to` would return too few records without an error.
-TEST_F(ClientApi, TailOfLastRecordsRefusesAnEarlierEnd) {
+TEST_F(ClientApi, FollowingTailOfLastRecordsRefusesAnEarlierEnd) {
     for (const char* record : {"a", "b", "c", "d"}) cluster.log().add_text({record});
     Client client = open();
     for (const Location to : {Location::lsn(2), Location::unix_ms(1)}) {
-        Tail tail = client.tail(From::last(2), {.to = to});
+        Tail tail = client.tail(From::last(2), {.follow = true, .to = to});
         const auto refused = tail.next();
         ASSERT_FALSE(refused);
         EXPECT_EQ(refused.error().code, Errc::bad_input);
