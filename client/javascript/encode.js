@@ -1,8 +1,8 @@
 // Checks the arguments of the public API, and encodes an append as the query and the body of a request.
 //
-// Each function throws TypeError or RangeError for an invalid argument. A misspelled option or an undefined condition
-// is invalid too, because ignoring it would turn a conditional append into an unconditional one. The body is a copy, so
-// the caller may reuse its buffers at once. appends.js sends the result.
+// Each function throws TypeError or RangeError for an invalid argument. A misspelled option is invalid too, because
+// ignoring it could turn a conditional append into an unconditional one. The body is a copy, so the caller may reuse
+// its buffers at once. appends.js sends the result.
 
 /** @import * as api from "./raftd.js" */
 /** @import { Document } from "./errors.js" */
@@ -21,13 +21,25 @@ import { LogRecord, concat } from "./packed.js";
  */
 
 const APPEND_OPTIONS = ["topic", "key", "headers", "id", "expectLsn", "expectPosition", "expectKeyLsn", "expect"];
+// Without one of these fields, a call reads other records, writes elsewhere or loses a safeguard. A value that is
+// missing by mistake, such as an unset setting, must therefore not count as an omission.
+const NEVER_UNDEFINED = new Set(["topic", "key", "id", "expectLsn", "expectPosition", "expectKeyLsn", "expect"]);
 const encoder = new TextEncoder();
 
-/** @param {string} what @param {unknown} object @param {string[]} names */
+/**
+ * Checks that `object` has only the fields `names`, and that no topic, key, ID or condition among them is undefined.
+ * Every object that a caller passes as options, as a record or as a condition goes through this function.
+ * @param {string} what @param {unknown} object @param {string[]} names
+ */
 export function checkFields(what, object, names) {
   if (typeof object !== "object" || object === null) throw new TypeError(`${what} must be an object, got ${object}`);
   for (const name in object) {
     if (!names.includes(name)) throw new TypeError(`${what} cannot have ${name}, but only ${names.join(", ")}`);
+  }
+  for (const name of names) {
+    if (name in object && NEVER_UNDEFINED.has(name) && Reflect.get(object, name) === undefined) {
+      throw new TypeError(`${name} is undefined in ${what}; pass a value, or omit the property`);
+    }
   }
 }
 
@@ -113,16 +125,16 @@ function listRecords(input, { topic, key, headers }) {
 
 /** Returns all conditions on topics and keys. @param {api.NewRecord[]} records @param {api.AppendOptions} options */
 function listConditions(records, options) {
-  const expect = "expect" in options ? options.expect : [];
+  const expect = options.expect === undefined ? [] : options.expect;
   if (!Array.isArray(expect)) throw new TypeError("expect must be an array, such as [{ topic, key, lsn }]");
 
   const conditions = [...expect];
-  if ("expectPosition" in options) {
+  if (options.expectPosition !== undefined) {
     const position = checkNumber("expectPosition", options.expectPosition);
     conditions.push({ topic: checkText("the topic for expectPosition", options.topic), position });
   }
 
-  if ("expectKeyLsn" in options) {
+  if (options.expectKeyLsn !== undefined) {
     const [{ topic, key }] = records;
     const isOther = (/** @type {api.NewRecord} */ record) =>
       record.topic !== topic || record.key == null || toBase64(record.key, "key") !== toBase64(key, "key");
@@ -186,7 +198,7 @@ export function encodeAppend(input, options, topicIds) {
   checkOptions("append", options, APPEND_OPTIONS);
   if (options.topic !== undefined) checkText("topic", options.topic);
   const id = options.id === undefined ? undefined : checkText("id", options.id);
-  const lsn = "expectLsn" in options ? checkNumber("expectLsn", options.expectLsn) : undefined;
+  const lsn = options.expectLsn === undefined ? undefined : checkNumber("expectLsn", options.expectLsn);
 
   const records = listRecords(input, options);
   const conditions = listConditions(records, options).map((condition) => conditionLine(condition, topicIds));

@@ -4,7 +4,7 @@
 // the work to appends.js, reader.js and consumer.js.
 
 /** @import * as api from "./raftd.js" */
-/** @import { Source } from "./reader.js" */
+/** @import { Range, Source } from "./reader.js" */
 /** @import { Signals } from "./signals.js" */
 import { Appender } from "./appends.js";
 import { Consumer } from "./consumer.js";
@@ -66,17 +66,24 @@ function checkReadKey(key) {
 }
 
 /** @param {{topic?: string, key?: api.Data, allowGaps?: boolean}} options @returns {Source} */
-function selectSource(options) {
-  const { topic, key, allowGaps } = options;
+function selectSource({ topic, key, allowGaps }) {
   if (topic === undefined) {
-    if ("key" in options) throw new TypeError('key requires a topic; pass topic: "*" to read the key in all topics');
+    if (key !== undefined) throw new TypeError('key requires a topic; pass topic: "*" to read the key in all topics');
     return { allow_gaps: Boolean(allowGaps) };
   }
 
   if (allowGaps) throw new TypeError("allowGaps applies only to the entire log; omit it or topic");
+  return { topic: checkSegment("topic", topic), record_key: key === undefined ? undefined : checkReadKey(key) };
+}
 
-  // A key that is undefined must not select the records of all keys.
-  return { topic: checkSegment("topic", topic), record_key: "key" in options ? checkReadKey(key) : undefined };
+/** @param {api.TailOptions} options @returns {Range} */
+function selectRange({ topic, start, last, to, follow = false }) {
+  if (last !== undefined && start !== undefined) throw new TypeError("last and start cannot be combined");
+  const end = { to: to === undefined || (to === "end" && !follow) ? undefined : checkLocation("to", to), follow };
+
+  if (last !== undefined) return checkNumber("last", last, 0) > 0 ? { last, ...end } : { from: "end", ...end };
+  if (start !== undefined) return { from: checkLocation("start", start), ...end };
+  return { from: topic ? 1 : "first", ...end };
 }
 
 /** @implements {api.Log} */
@@ -149,20 +156,14 @@ export class Log {
   /** @type {api.Log["tail"]} */
   tail(options = {}) {
     checkOptions("tail", options, ["topic", "key", "start", "last", "to", "follow", "allowGaps"]);
-    const { start, last, to, follow = false, signal } = options, source = selectSource(options);
-    if (last !== undefined && (start ?? to) !== undefined) throw new TypeError("last excludes start and to");
-    if (to !== undefined) checkNumber("to", to);
-
-    const range = last === undefined
-      ? { from: checkLocation("start", start ?? (source.topic ? 1 : "first")), to, follow }
-      : { last: checkNumber("last", last), follow };
-    const signals = [signal, this.#lifetime.signal];
+    const source = selectSource(options), range = selectRange(options);
+    const signals = [options.signal, this.#lifetime.signal];
     const reader = new Reader(this.#gateways, this.#topicIds, source);
 
     // A generator runs only once it is iterated, so a start that it determined would omit the appends until then.
     const started = needsStart(range) ? reader.findStart(range, signals) : null;
     if (started) this.#appender.sendAfter(started);
-    return this.#flatten(started, reader.read(range, signals), follow, signals);
+    return this.#flatten(started, reader.read(range, signals), range.follow, signals);
   }
 
   /**

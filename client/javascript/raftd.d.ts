@@ -1,6 +1,8 @@
 // The API of the JavaScript client. scripts/check verifies that index.js implements it.
 //
 // Each method throws TypeError or RangeError for an invalid argument or an unknown option before it sends a request.
+// A topic, key, ID or condition that is present but undefined is invalid, so omit the property instead. Any other
+// option may be undefined. With `exactOptionalPropertyTypes`, TypeScript checks this rule.
 // A number of the cluster above Number.MAX_SAFE_INTEGER causes a RangeError, and is never rounded.
 
 /** Bytes, or text that is encoded as UTF-8. */
@@ -18,11 +20,12 @@ export type Location = number | "first" | "end" | `@${string}` | `-${string}`;
 /** A record to append that has a key, headers or its own topic. */
 export interface NewRecord {
   /** Required unless the record is a tombstone. */
-  data?: Data;
+  data?: Data | undefined;
+  /** Null means that the record has no key. */
   key?: Data | null;
-  headers?: RecordHeaders;
+  headers?: RecordHeaders | undefined;
   /** Whether the record marks its key as deleted. */
-  isTombstone?: boolean;
+  isTombstone?: boolean | undefined;
   topic?: string;
 }
 
@@ -64,26 +67,26 @@ export type Condition = { topic: string; position: number } | { topic: string; k
 
 export interface LogOptions {
   /** An access token from `raftctl token create`. Requires `https://`. */
-  token?: string;
+  token?: string | undefined;
   /** The expected cluster ID. Without it, a Log first compares its URLs, and fails if their clusters differ. */
-  cluster?: string;
+  cluster?: string | undefined;
   /**
    * How long a call may spend without progress, including retries. The default is 10,000. While its gateway responds to
    * health checks, an upload of over 64 KiB counts as progress for one second per 8 KiB.
    */
-  timeoutMs?: number;
+  timeoutMs?: number | undefined;
   /** Extra headers for every request. */
-  headers?: { [name: string]: string };
+  headers?: { [name: string]: string } | undefined;
 }
 
-/** To append without a condition, omit it. A condition that is undefined is an error. */
+/** To append without a topic, key, ID or condition, omit the property. The value undefined is an error. */
 export interface AppendOptions {
   /** The topic of the records. A name that does not exist is created. */
   topic?: string;
-  /** The key of a single record. */
-  key?: Data;
+  /** The key of a single record. Null means that the record has no key. */
+  key?: Data | null;
   /** The headers of a single record. */
-  headers?: RecordHeaders;
+  headers?: RecordHeaders | undefined;
   /** Makes the call safe to repeat: while the topic has a record with this ID, the call returns the first result. */
   id?: string;
   /** Appends only if the first record gets this LSN. */
@@ -95,14 +98,14 @@ export interface AppendOptions {
   /** Conditions on any topics and keys. */
   expect?: Condition[];
   /** Ends the call with Refused (`aborted`) if the records have not been sent, and otherwise with Unknown. */
-  signal?: AbortSignal;
+  signal?: AbortSignal | undefined;
 }
 
 export interface ReadOptions {
-  /** A topic's name, or a pattern such as `order/*`. By default, the read covers the entire log. */
+  /** A topic's name, or a pattern such as `order/*`. If the property is omitted, the read covers the entire log. */
   topic?: string;
   /** Ends the call with the signal's reason. */
-  signal?: AbortSignal;
+  signal?: AbortSignal | undefined;
 }
 
 export interface GetOptions extends ReadOptions {
@@ -112,24 +115,24 @@ export interface GetOptions extends ReadOptions {
 
 export interface TailOptions extends GetOptions {
   /** The default is `first` without a topic, and otherwise 1, so that the tail has the complete history or fails. */
-  start?: Location;
-  /** Starts this many records before the end, instead of at `start`. */
-  last?: number;
-  /** Ends after the record with this number at the latest. */
-  to?: number;
+  start?: Location | undefined;
+  /** Starts with the last `last` records up to `to`, instead of at `start`. A pattern without a key accepts only 0. */
+  last?: number | undefined;
+  /** Ends after the record with this number at the latest, or before the first record that is newer than this time. */
+  to?: Exclude<Location, "first"> | undefined;
   /** Whether to wait for new records, for a missing topic and through outages, until close() is called. */
-  follow?: boolean;
+  follow?: boolean | undefined;
   /** Without `topic`, whether to skip the LSNs whose records were deleted from their topics. */
-  allowGaps?: boolean;
+  allowGaps?: boolean | undefined;
 }
 
 export interface ConsumeOptions extends ReadOptions, Pick<TailOptions, "allowGaps"> {
   /** As for tail(), but the default is true. */
-  follow?: boolean;
+  follow?: boolean | undefined;
   /** Whether to continue with the remaining records if the next one was trimmed. */
-  skipTrimmed?: boolean;
+  skipTrimmed?: boolean | undefined;
   /** Whether the next run repeats an append within which this one ends. */
-  wholeAppends?: boolean;
+  wholeAppends?: boolean | undefined;
 }
 
 /** A client for one cluster. Share one Log among all tasks. An idle Log does not keep a process alive. */
@@ -160,7 +163,7 @@ export class Log {
    * @throws {Unknown} No gateway responds, the cluster has forgotten the producer, or the append has an `id`. In the
    *   last case, repeat the append with the same ID.
    */
-  resolve(unknown: Unknown, options?: { signal?: AbortSignal }): Promise<Committed>;
+  resolve(unknown: Unknown, options?: { signal?: AbortSignal | undefined }): Promise<Committed>;
 
   /**
    * Returns the record at a location, or the last one for `end`. With `key`, the record at `end` is the key's value,
@@ -176,6 +179,9 @@ export class Log {
    * With `follow`, this call begins to determine `end`, `last` or a relative time, and the appends of this Log wait for
    * the result. Without `follow`, the range is determined when the iteration begins. The tail then ends with the last
    * record, or with a later one if compaction could otherwise hide a key.
+   *
+   * If `start` is a time that reaches back to trimmed records, the tail returns the records that are left, and reports
+   * the loss as a process warning with the code `RAFTD_TRIMMED`, or on a browser's console.
    *
    * @throws {Refused} The next record was trimmed, the topic was deleted, or the cluster was restored from a backup.
    *   Without `follow`, the code is `unavailable` if no record arrives within the timeout.

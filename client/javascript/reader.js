@@ -21,7 +21,7 @@ import { PACKED_TYPE, decodePacked } from "./packed.js";
  * @property {number} [accepted_loss]
  * @property {number} [as_of]
  *
- * @typedef {{from?: number | string, last?: number, to?: number, follow: boolean}} Range
+ * @typedef {{from?: number | string, last?: number, to?: number | string, follow: boolean}} Range
  */
 
 // The request for one record has no parameters for losses, which its retry would otherwise take from a notice.
@@ -37,6 +37,18 @@ export const unitOf = (source) => (isName(source.topic) && !source.record_key ? 
 export const needsStart = ({ from, follow }) =>
   follow && typeof from !== "number" && from !== "first" && !from?.startsWith("@");
 
+/** @param {unknown} location */
+const isTime = (location) => typeof location === "string" && location !== "first" && location !== "end";
+
+/** Reports that a start reaches back to trimmed records. @param {Source} source @param {number} first */
+function warnOfTrim(source, first) {
+  const { topic } = source, unit = unitOf(source) === "lsn" ? "LSN" : "position";
+  const scope = isName(topic) ? `topic ${topic}` : topic ? `the topics that match ${topic}` : "the log";
+  const message = `records of ${scope} before ${unit} ${first} were trimmed, so the tail may lack some since its start`;
+  if (globalThis.process?.emitWarning) process.emitWarning(message, { type: "RaftdWarning", code: "RAFTD_TRIMMED" });
+  else console.warn(`raftd: ${message}`);
+}
+
 export class Reader {
   /** The first number that has not been yielded or skipped, or 0 until it is known. */
   next = 0;
@@ -45,7 +57,10 @@ export class Reader {
   #source;
   #stop = Infinity; // the last number of the range, once it is known
   #extendedFrom = 0; // the previous value of #stop
+  /** @type {string | undefined} the time at which a read that follows ends, once a gateway has made it absolute */
+  #stopTime;
   #hasGaps = false;
+  #hasWarned = false;
   #count = 0; // the records that have been yielded before the first extension
 
   /** @param {Gateways} gateways @param {Map<string, number>} topicIds @param {Source} source */
@@ -75,8 +90,8 @@ export class Reader {
    * Sets `next` to the start of `range`. A stream that follows cannot do this, because it does not ask the leader.
    * @param {Range} range @param {Signals} signals
    */
-  async findStart({ from, last, to }, signals) {
-    for (const call = this.#gateways.startCall(signals, Infinity); !this.next; ) {
+  async findStart({ from, last, to, follow }, signals) {
+    for (const call = this.#gateways.startCall(signals, follow ? Infinity : undefined); !this.next; ) {
       try {
         for await (const item of this.#request(call, "/v1/records", { from, last, to, count: 1 })) {
           if (Array.isArray(item) || item.last === undefined) continue;
@@ -86,7 +101,8 @@ export class Reader {
         throw lostResponse(`the response from ${call.url} has no range`);
       } catch (error) {
         // All records of a topic that does not exist yet will be newer than this read.
-        if (error instanceof Failure && error.status === 404 && error.refusal.code === "no_topic") this.next = 1;
+        const isMissing = error instanceof Failure && error.status === 404 && error.refusal.code === "no_topic";
+        if (isMissing && follow) this.next = 1;
         else await this.#gateways.prepareRetry(call, error);
       }
     }
@@ -99,8 +115,12 @@ export class Reader {
    */
   async *read(range, signals) {
     const startCall = () => this.#gateways.startCall(signals, range.follow ? Infinity : undefined);
-    if (typeof range.from === "number") this.next = range.from;
-    this.#stop = range.to ?? Infinity;
+    if (typeof range.to === "number") this.#stop = range.to;
+    if (typeof range.from === "number") {
+      // An end before the start selects nothing, but the topic and the start must still exist.
+      if (range.from > this.#stop && !range.follow) return await this.findStart({ ...range, to: undefined }, signals);
+      this.next = range.from;
+    }
 
     for (let call = startCall(); this.next <= this.#stop || (await this.#extend(range, call)); ) {
       const query = this.#makeQuery(range);
@@ -125,15 +145,15 @@ export class Reader {
   }
 
   /** @param {Range} range @returns {Query} */
-  #makeQuery({ from, last, follow }) {
-    const to = this.#stop < Infinity ? this.#stop : undefined;
-    if (this.next) return { from: this.next, to, follow: follow || undefined };
-    return { from, last, to, follow: follow || undefined };
+  #makeQuery({ from, last, to, follow }) {
+    const end = { to: this.#stop < Infinity ? this.#stop : this.#stopTime ?? to, follow: follow || undefined };
+    return this.next ? { from: this.next, ...end } : { from, last, ...end };
   }
 
   /** Returns true if `notice` ends a range that needs no extension. @param {Document} notice @param {Query} query */
   #acceptNotice(notice, query) {
     this.#hasGaps ||= notice.has_gaps === true;
+    if (notice.to_ms !== undefined) this.#stopTime ??= `@${new Date(notice.to_ms).toISOString()}`;
     if (notice.last !== undefined && !query.follow) {
       this.next ||= notice.next ?? notice.last + 1; // Without `next`, no record has reached the start.
       this.#stop = Math.min(this.#stop, notice.last);
@@ -141,7 +161,7 @@ export class Reader {
 
     const next = notice.end ? Infinity : notice.next ?? 0;
     this.next = Math.max(this.next, Math.min(next, this.#stop + 1));
-    return notice.complete === true;
+    return notice.complete === true || (notice.end === true && Boolean(query.follow));
   }
 
   /**
@@ -182,6 +202,10 @@ export class Reader {
         source.topic_id ||= item.topic_id || undefined;
         source.accepted_loss ||= item.accepted_loss || undefined;
         source.as_of ||= item.as_of || undefined;
+        if (item.trimmed_before && isTime(range.from) && !this.#hasWarned) {
+          this.#hasWarned = true;
+          warnOfTrim(source, item.trimmed_before);
+        }
         hasEnded = item.end === true;
       }
       yield item;

@@ -118,7 +118,9 @@ test("ranges", async () => {
   await log.append(["a", "b", "c"], { topic });
   for (const [options, expected] of [[{ start: 2 }, "bc"], [{ to: 2 }, "ab"], [{ last: 2 }, "bc"], [{ start: 4 }, ""],
     [{ start: "end" }, ""], [{ start: "-1h" }, "abc"], [{ start: 3, to: 2 }, ""], [{ key: "none" }, ""],
-    [{ follow: true, to: 2 }, "ab"], [{ follow: true, start: "-1h", to: 3 }, "abc"]]) {
+    [{ follow: true, to: 2 }, "ab"], [{ follow: true, start: "-1h", to: 3 }, "abc"], [{ to: "end" }, "abc"],
+    [{ follow: true, last: 1, to: 2 }, "b"], [{ follow: true, last: 0, to: 2 }, ""], [{ follow: true, to: "-1h" }, ""],
+    [{ follow: true, start: 9, to: 2 }, ""], [{ follow: true, last: 1, to: "-1h" }, ""]]) {
     assert.equal((await collect(log.tail({ topic, ...options }))).join(""), expected, JSON.stringify(options));
   }
 
@@ -127,6 +129,25 @@ test("ranges", async () => {
   await refused(collect(log.tail({ topic, start: 9 })), "beyond_end");
   await refused(log.get(1, { topic: "missing" }), "no_topic");
   assert.deepEqual(await collect(log.tail({ topic, start: "first" })), ["b", "c"]);
+});
+
+test("a start by time warns once of trimmed records", async (context) => {
+  const { mock } = context.mock.method(process, "emitWarning", () => {}), topic = "clipped";
+  const { lastLsn } = await log.append(["a", "b", "c"].map((data) => ({ data, key: "k" })), { topic });
+  const check = async (options, records, warnings) => {
+    mock.resetCalls();
+    const found = (await collect(log.tail(options))).join("");
+    assert.deepEqual([found, mock.calls.map((call) => call.arguments[1].code)], [records, warnings],
+      JSON.stringify(options));
+  };
+  const timed = [{ topic, to: 3 }, { topic, key: "k", to: lastLsn }, { topic: "clip*", to: lastLsn }]
+    .flatMap((source) => ["-1h", "@1000000000"].map((start) => ({ ...source, start })))
+    .flatMap((options) => [options, { ...options, follow: true }]);
+
+  for (const options of timed) await check(options, "abc", []);
+  await admin("POST", "/v1/trim?topic=clipped&before=2");
+  for (const options of timed) await check(options, "bc", ["RAFTD_TRIMMED"]);
+  for (const options of [{ start: "first" }, { last: 9 }]) await check({ topic, ...options }, "bc", []);
 });
 
 test("a tail follows until it is stopped", async () => {
@@ -198,6 +219,46 @@ test("a consumer accepts a loss only if it is told to", async () => {
   assert.equal(await consume("log", {}), "4");
 });
 
+test("a topic, key, ID or condition is neither undefined nor null", async () => {
+  const before = (await log.get("end")).lsn, topic = "users";
+  const conditions = ["expectLsn", "expectPosition", "expectKeyLsn", "expect"];
+  const calls = [
+    [["topic", "key", "id", ...conditions], (field) => log.append("x", { topic, key: "k", ...field })],
+    [["topic", "key"], (field) => log.append(["x", { data: "x", ...field }], { topic })],
+    [["topic", "key", "lsn"], (field) => log.append("x", { expect: [{ topic, key: "k", lsn: 0, ...field }] })],
+    [["topic", "position"], (field) => log.append("x", { expect: [{ topic, position: 1, ...field }] })],
+    [["topic", "key"], (field) => log.get("end", { topic, ...field })],
+    [["topic", "key"], async (field) => log.tail({ topic, ...field })],
+    [["topic"], (field) => log.consume("unset", () => {}, { follow: false, ...field })]];
+  for (const [index, [names, call]] of calls.entries()) {
+    for (const name of names) {
+      await assert.rejects(call({ [name]: undefined }), TypeError, `${name} in ${call}`);
+      const isRecordKey = name === "key" && index < 2;
+      if (!isRecordKey) await assert.rejects(call({ [name]: null }), TypeError, `null as ${name} in ${call}`);
+    }
+  }
+
+  const settings = Object.create(Object.defineProperty({}, "topic", { get: () => undefined })); // as of a class
+  assert.throws(() => log.tail(settings), { message: /^topic is undefined in the options of tail.* omit the prop/ });
+  assert.throws(() => log.tail({ topic, start: null }), TypeError);
+  assert.equal((await log.get("end")).lsn, before);
+  assert.equal((await admin("GET", "/v1/cursors/unset")).error.code, "not_found");
+});
+
+test("other options may be undefined, and a record's key may be null", async () => {
+  const unset = (...names) => Object.fromEntries(names.map((name) => [name, undefined])), topic = "unset";
+  await new Log(urls, unset("token", "cluster", "timeoutMs", "headers")).close();
+  await log.append("a", { topic, key: null, ...unset("headers", "signal") });
+  await log.append({ data: "b", key: null, ...unset("headers", "isTombstone") }, { topic });
+
+  const options = { topic, ...unset("start", "last", "to", "follow", "allowGaps", "signal") };
+  assert.deepEqual(await collect(log.tail(options), ({ key }) => key), [null, null]);
+  assert.equal((await log.get("end", { topic, signal: undefined })).text(), "b");
+  const seen = [], rest = unset("skipTrimmed", "allowGaps", "wholeAppends", "signal");
+  await log.consume("unset", (record) => seen.push(record.text()), { topic, follow: false, ...rest });
+  assert.deepEqual(seen, ["a", "b"]);
+});
+
 test("invalid arguments are not ignored", async () => {
   const before = (await log.get("end")).lsn, topic = "t";
   for (const [records, options] of [[[]], [5], [null], [{ amount: 5 }], [{ key: "k" }], [{ isTombstone: true }],
@@ -220,7 +281,6 @@ test("invalid arguments are not ignored", async () => {
   }
   assert.equal(await log.get("end", { topic, key: "k".repeat(6144) }), null);
   assert.equal((await log.get("end")).lsn, before);
-  assert.throws(() => log.tail({ topic, key: undefined }), TypeError);
   assert.throws(() => log.tail({ from: 1 }), TypeError);
   assert.throws(() => new Log(urls, { token: "secret" }), /https/);
   await refused(connect(urls, { cluster: "00000000" }).append("x"), "wrong_cluster");

@@ -8,6 +8,9 @@ import { admin, collect, connect, raftctl, range, refused, startProxy, until } f
 const direct = connect();
 const read = (topic) => collect(direct.tail({ topic }));
 
+/** Returns the options of an append whose records a read of `source` gets. */
+const targetOf = ({ topic }) => (topic ? { topic: topic.replace("*", "") } : {});
+
 /** Returns a function for `proxy.choose` that gives the `faults` to the next requests that match. */
 const inject = (faults, matches = ({ isAppend }) => isAppend) => (request) => matches(request) && faults.shift();
 
@@ -131,6 +134,18 @@ test("a truncated read continues without a gap or a repeat, and keeps its end", 
   assert.deepEqual(await collect(tail), records.slice(1));
 });
 
+test("a tail that follows up to a relative time keeps that time through a reconnection", async (context) => {
+  const proxy = await startProxy(context), topic = "until", records = range(9).map(() => "x".repeat(100));
+  await direct.append(records, { topic });
+  proxy.choose = inject([{ bytes: 400 }], () => true);
+  const tail = connect(proxy.url).tail({ topic, follow: true, to: "-0s" });
+  await tail.next();
+  const started = Date.now();
+  await until(() => Date.now() > started);
+  await direct.append("later", { topic });
+  assert.deepEqual(await collect(tail), records.slice(1));
+});
+
 test("a tail that follows from the end keeps its start through a reconnection", async (context) => {
   const proxy = await startProxy(context), log = connect(proxy.url);
   await direct.append("old", { topic: "end", key: "k" });
@@ -138,7 +153,7 @@ test("a tail that follows from the end keeps its start through a reconnection", 
   const sources = [{ topic: "end" }, { topic: "end*" }, { topic: "end", key: "k" }, {}, { topic: "future" },
     { topic: "future-key", key: "k" }];
   for (const [index, source] of sources.entries()) {
-    const record = { data: `${index}`, key: "k", topic: source.topic?.replace("*", "") };
+    const record = { data: `${index}`, key: "k", ...targetOf(source) };
     const records = [record];
     proxy.choose = async ({ url }) => url.includes("follow") && records.pop() && direct.append(record).then(() => 429);
     const tail = log.tail({ ...source, start: "end", follow: true });
@@ -154,7 +169,7 @@ test("a tail that follows from the end includes the appends after the call", asy
 
   for (const source of [{ topic: "reply" }, { topic: "reply*" }, { topic: "reply", key: "k" }, {}, { topic: "new" }]) {
     const tail = log.tail({ ...source, start: "end", follow: true, signal: AbortSignal.timeout(10_000) });
-    const { firstLsn } = await log.append("x", { topic: source.topic?.replace("*", ""), key: "k" });
+    const { firstLsn } = await log.append("x", { ...targetOf(source), key: "k" });
     assert.equal((await tail.next()).value.lsn, firstLsn);
     await tail.return();
   }
