@@ -15,7 +15,7 @@ set(need_git keyed_transfers owners.long transfers upgrade)
 set(need_kafka confluent_kafka kafka kafka.long kafka_clients kafka_frameworks kafka_frameworks.long kafka_net owners
     sharing.ci sharing.long)
 set(need_network chaos ipv6 ipv6.long kafka_net keyed_transfers mixed mixed.long net net.long slow_link transfers)
-set(need_node javascript javascript.long kafka_clients.long kafka_net)
+set(need_node interfaces javascript javascript.long kafka_clients.long kafka_net)
 set(need_prometheus alerts alerts.long incidents metrics running.long)
 set(need_proxies proxy proxy.long)
 set(need_pytest python_fixture)

@@ -100,7 +100,9 @@ void read_records(Client& client, const Request& request, std::ostream& out) {
     if (request.has("key")) options.key = request.text("key");
     const std::optional<Location> from =
         request.has("last") ? Location::last(request.number("last").value()) : request.location("at");
-    for (const Record& record : from ? client.tail(*from, options) : client.tail(options)) out << ' ' << record.data;
+    Tail tail = from ? client.tail(*from, options) : client.tail(options);
+    for (const Record& record : tail) out << ' ' << record.data;
+    if (from && from->time_ms() && tail.trimmed_before()) out << " (trimmed)";
 }
 
 Operation find_operation(const std::string& name) {

@@ -1,10 +1,12 @@
-"""Gives the requests in interfaces.txt to raftctl, HTTP, Python and C++, and expects the same outcomes and effects.
+"""Gives the requests in interfaces.txt to all five interfaces, and expects the same outcomes and effects.
 
 Each interface is a function that makes one request, and returns `ok` with the words of the result, or an error code.
 Without this test, a check that is added to one interface could be missing from the others."""
 
+import email.message
 import json
 import pathlib
+import shutil
 import subprocess
 import time
 import unittest
@@ -12,12 +14,11 @@ import urllib.error
 import urllib.parse
 import urllib.request
 import warnings
-from collections.abc import Callable
+from collections.abc import Callable, Container
 from typing import Any
 
 from client.python import raftd
 from tests.harness.cluster import BUILD, TIMEOUT, Cluster, main
-from tests.harness.tiers import long_tier
 
 Arguments = dict[str, str]
 Interface = Callable[[str, Arguments], str]
@@ -28,6 +29,16 @@ FOREVER_MS = 2**53 - 1
 # raftctl has one exit code for several errors of the HTTP API.
 EXIT_CODES = {"bad_input": 2, "not_found": 6, "no_topic": 6, "trimmed": 6, "beyond_end": 6, "conflict": 7, "held": 7,
               "condition_failed": 7, "key_changed": 7, "id_reused": 7, "topic_compacted": 7}
+INTERFACES = "raftctl", "http", "python", "cpp", "javascript"
+QUERIES = "cursor", "get", "load_checkpoint", "read", "topic", "topics"  # the operations that must have no effect
+TRIMMED = "(trimmed)"
+
+# The operations for which a library has no method. Their rows do not apply to it.
+CPP_LACKS = ("get",)
+JAVASCRIPT_LACKS = ("create_topic", "cursor", "delete_checkpoint", "delete_cursor", "delete_rule", "delete_topic",
+                    "erase", "load_checkpoint", "put_checkpoint", "set_cursor", "set_policy", "set_rule", "topic",
+                    "topics", "trim")
+JAVASCRIPT_METHODS = {"append", "close", "cluster", "constructor", "consume", "get", "resolve", "tail"}
 
 
 def ok(*words: object) -> str:
@@ -41,6 +52,11 @@ def rename(arguments: Arguments, **names: str) -> Arguments:
 
 def unit_of(arguments: Arguments) -> str:
     return "lsn" if arguments.get("topic", "*").endswith("*") else "position"
+
+
+def mark_trim(arguments: Arguments, is_reported: bool) -> list[str]:
+    """Returns the mark for a report of trimmed records. Some interfaces also report them for `first` and `last`."""
+    return [TRIMMED] if is_reported and arguments.get("at", "").startswith(("@", "-")) else []
 
 
 def call_raftctl(cluster: Cluster, operation: str, arguments: Arguments) -> str:
@@ -71,6 +87,7 @@ def call_raftctl(cluster: Cluster, operation: str, arguments: Arguments) -> str:
         "put_checkpoint": ["checkpoint", "put", "-", *flags(name="name", upto="upto")],
         "load_checkpoint": ["checkpoint", "get", "-", *flags(name="name")],
         "delete_checkpoint": ["checkpoint", "delete", arguments.get("upto"), *flags(name="name"), "--yes"],
+        "get": ["get", arguments.get("at"), *flags(key="key"), *topic],
         "read": ["tail", *start, *flags(to="to", key="key"), *topic],
     }[operation]
 
@@ -81,10 +98,13 @@ def call_raftctl(cluster: Cluster, operation: str, arguments: Arguments) -> str:
         return ok(json.loads(done.stdout)["first_lsn" if operation == "append" else "next_position"])
     if operation == "topics":
         return ok(*(topic["name"] for topic in json.loads(done.stdout)["topics"]))
-    return ok(*done.stdout.split()) if operation in ("cursor", "load_checkpoint", "read") else ok()
+    if operation == "read":
+        return ok(*done.stdout.split(), *mark_trim(arguments, "trimmed" in done.stderr))
+    return ok(*done.stdout.split()) if operation in QUERIES else ok()
 
 
-def send_query(cluster: Cluster, method: str, path: str, query: Arguments, body: str = "") -> tuple[int, str]:
+def send_query(cluster: Cluster, method: str, path: str, query: Arguments,
+               body: str = "") -> tuple[int, str, email.message.Message]:
     url = f"{cluster.url()}/v1/{urllib.parse.quote(path)}?{urllib.parse.urlencode(query)}"
     try:
         response = urllib.request.urlopen(urllib.request.Request(url, body.encode() or None, method=method),
@@ -92,7 +112,7 @@ def send_query(cluster: Cluster, method: str, path: str, query: Arguments, body:
     except urllib.error.HTTPError as error:
         response = error
     with response:
-        return response.status, response.read().decode()
+        return response.status, response.read().decode(), response.headers
 
 
 def call_http(cluster: Cluster, operation: str, arguments: Arguments) -> str:
@@ -115,14 +135,15 @@ def call_http(cluster: Cluster, operation: str, arguments: Arguments) -> str:
         "put_checkpoint": ("PUT", checkpoint, name),
         "load_checkpoint": ("GET", checkpoint, name),
         "delete_checkpoint": ("DELETE", checkpoint, name),
+        "get": ("GET", f"records/{arguments.get('at')}", topic | rename(arguments, key="record_key")),
         "read": ("GET", "records",
                  topic | rename(arguments, at="from", to="to", last="last", key="record_key") | {"format": "lines"}),
     }[operation]
 
-    status, body = send_query(cluster, method, path, query, arguments.get("data", ""))
+    status, body, headers = send_query(cluster, method, path, query, arguments.get("data", ""))
     while operation == "erase" and json.loads(body).get("state") == "running":
         time.sleep(0.1)
-        status, body = send_query(cluster, method, path, {"ticket": json.loads(body)["ticket"]})
+        status, body, _ = send_query(cluster, method, path, {"ticket": json.loads(body)["ticket"]})
 
     if status >= 300:
         return json.loads(body)["error"]["code"]
@@ -134,7 +155,9 @@ def call_http(cluster: Cluster, operation: str, arguments: Arguments) -> str:
         return ok(json.loads(body)[unit if operation == "cursor" else "next_position"])
     if operation == "topics":
         return ok(*(topic["name"] for topic in json.loads(body)["topics"]))
-    return ok(*body.split()) if operation in ("load_checkpoint", "read") else ok()
+    if operation == "read":
+        return ok(*body.split(), *mark_trim(arguments, "Raftd-Trimmed-Before" in headers))
+    return ok(*body.split()) if operation in QUERIES else ok()
 
 
 def call_python(log: raftd.Log, operation: str, arguments: Arguments) -> str:
@@ -164,22 +187,31 @@ def call_python(log: raftd.Log, operation: str, arguments: Arguments) -> str:
         "put_checkpoint": lambda: log.put_checkpoint(values["upto"], values["data"], name=name),
         "load_checkpoint": lambda: log.load_checkpoint(name=name),
         "delete_checkpoint": lambda: log.delete_checkpoint(values["upto"], name=name),
+        "get": lambda: log.get(values["at"], **options("topic", "key")).data.decode(),
         "read": lambda: [record.data.decode() for record in
                          log.tail(**options("start", "to", "last", "topic", "key"), allow_gaps=not topic)],
     }[operation]
 
     try:
-        result = call()
+        with warnings.catch_warnings(record=True, action="always", category=RuntimeWarning) as caught:
+            result = call()
     except ValueError:
         return "bad_input"
     except raftd.Error as error:
         return error.code
 
-    if operation in ("append", "cursor", "topic"):
+    if operation in ("append", "cursor", "get", "topic"):
         return "not_found" if result is None else ok(result)
     if operation == "load_checkpoint":
         return ok(result.data.decode()) if result else "not_found"
-    return ok(*result) if operation in ("topics", "read") else ok()
+    if operation == "read":
+        return ok(*result, *(TRIMMED for warning in caught if "trimmed" in str(warning.message)))
+    return ok(*result) if operation == "topics" else ok()
+
+
+def call_driver(driver: subprocess.Popen[str], operation: str, arguments: Arguments) -> str:
+    print(operation, *map("=".join, arguments.items()), file=driver.stdin, flush=True)
+    return driver.stdout.readline().strip()
 
 
 def describe_limits(limits: dict[str, Any]) -> str:
@@ -218,35 +250,57 @@ def parse_pairs(words: list[str]) -> dict[str, str]:
     return dict(word.split("=") for word in words)
 
 
-@long_tier
+def parse_row(line: str, interface: str) -> tuple[str, Arguments, list[str], dict[str, str]]:
+    """Returns the operation and the arguments of a row, and the outcome and the effect that `interface` must have."""
+    (operation, *arguments), outcome, effect, *exceptions = (column.split() for column in line.split("|"))
+    for label, *other_outcome in exceptions:
+        if label.removesuffix(":") not in INTERFACES or other_outcome == outcome:
+            raise ValueError(f"`{label}` is not an interface, or has no difference: {line}")
+        if label == interface + ":":
+            outcome, effect = other_outcome, []
+            break
+
+    if interface == "raftctl" and outcome[0] != "ok":
+        outcome = ["exit", str(EXIT_CODES[outcome[0]])]
+    return operation, parse_pairs(arguments), outcome, parse_pairs(effect)
+
+
 class Interfaces(unittest.TestCase):
     def setUp(self) -> None:
         self.cluster = self.enterContext(Cluster(1))
 
-    def check_table(self, interface: str, call: Interface) -> None:
-        """Runs all rows, and then fails with each row whose outcome or effect was not the expected one."""
+    def start_driver(self, *command: object) -> subprocess.Popen[str]:
+        return self.enterContext(subprocess.Popen(command, text=True, stdin=subprocess.PIPE, stdout=subprocess.PIPE))
+
+    def check_table(self, interface: str, call: Interface, lacks: Container[str] = ()) -> None:
+        """Runs all rows, and then fails with each row whose outcome or effect was not the expected one. A row whose
+        operation is in `lacks` goes through HTTP instead if it has an effect, because the later rows depend on that."""
         differences, state = [], read_state(self.cluster)
         for line in TABLE.read_text().splitlines():
-            if line.startswith("$"):
+            if not line or line[0] == "#":
+                continue
+            if line[0] == "$":
+                self.assertEqual(read_state(self.cluster), state, f"a query before `{line}` had an effect")
                 self.cluster.run(*line.split()[1:])
                 state = read_state(self.cluster)
-            if not line or line[0] in "$#":
                 continue
 
-            (operation, *arguments), outcome, effect, *exceptions = (column.split() for column in line.split("|"))
-            for label, *other_outcome in exceptions:
-                if label == interface + ":":
-                    outcome, effect = other_outcome, []
-            if interface == "raftctl" and outcome[0] != "ok":
-                outcome = ["exit", str(EXIT_CODES[outcome[0]])]
-            actual = call(operation, parse_pairs(arguments))
+            operation, arguments, outcome, effect = parse_row(line, interface)
+            if operation in lacks and not effect:
+                continue
+            if operation in lacks:
+                outcome = parse_row(line, "http")[2]
+            actual = call_http(self.cluster, operation, arguments) if operation in lacks else call(operation, arguments)
 
-            before, state = state, read_state(self.cluster)
+            # Reading the state takes most of the time, so the effect of a query shows only in the next other row.
+            before, state = state, state if operation in QUERIES else read_state(self.cluster)
             changes = {name: state.get(name, "-") for name in before | state if before.get(name) != state.get(name)}
-            if (actual.split(), changes) != (outcome, parse_pairs(effect)):
+            if (actual.split(), changes) != (outcome, effect):
                 differences.append(f"{' '.join(line.split())}, but got: {actual} {changes}")
+
         if differences:
             self.fail("\n" + "\n".join(differences))
+        self.assertEqual(read_state(self.cluster), state, "one of the last queries had an effect")
 
     def test_raftctl(self) -> None:
         self.check_table("raftctl", lambda *row: call_raftctl(self.cluster, *row))
@@ -256,19 +310,18 @@ class Interfaces(unittest.TestCase):
 
     def test_python(self) -> None:
         log = self.enterContext(raftd.Log(self.cluster.url(), timeout=TIMEOUT))
-        with warnings.catch_warnings(action="ignore", category=RuntimeWarning):
-            self.check_table("python", lambda *row: call_python(log, *row))
+        self.check_table("python", lambda *row: call_python(log, *row))
 
     def test_cpp(self) -> None:
-        endpoint = self.cluster.status()["members"][0]["client"]
-        driver = self.enterContext(subprocess.Popen([BUILD / "client_driver", endpoint], text=True,
-                                                    stdin=subprocess.PIPE, stdout=subprocess.PIPE))
+        driver = self.start_driver(BUILD / "client_driver", self.cluster.status()["members"][0]["client"])
+        self.check_table("cpp", lambda *row: call_driver(driver, *row), CPP_LACKS)
 
-        def call(operation: str, arguments: Arguments) -> str:
-            print(operation, *map("=".join, arguments.items()), file=driver.stdin, flush=True)
-            return driver.stdout.readline().strip()
-
-        self.check_table("cpp", call)
+    @unittest.skipUnless(shutil.which("node"), "NOT TESTED: the JavaScript client (requires nodejs)")
+    def test_javascript(self) -> None:
+        driver = self.start_driver("node", TABLE.with_name("interfaces_driver.mjs"), self.cluster.url())
+        self.assertEqual(set(driver.stdout.readline().split()), JAVASCRIPT_METHODS,
+                         "add the new method to the driver, and remove its operation from JAVASCRIPT_LACKS")
+        self.check_table("javascript", lambda *row: call_driver(driver, *row), JAVASCRIPT_LACKS)
 
 
 if __name__ == "__main__":
