@@ -118,14 +118,13 @@ private:
                 has_unsaved = true;
                 if (!(*record)->is_continued)
                     append_start_.reset();
-                else if (!append_start_)
+                else if (options_.whole_appends && !append_start_)
                     append_start_ = next_;
             }
 
             next_ = tail.next_position().value_or(next_);
             reported_loss_ = tail.accepted_loss();
             if (!record) return record.error();
-            if (append_start_) continue;
 
             // Save after some time, and also on catching up, so that an idle consumer has no unsaved progress. Passing
             // only the records of other topics is less urgent, because a crash then repeats no work.
@@ -156,7 +155,7 @@ private:
     }
 
     /// Returns the position at which the next run is to start.
-    Position target() const { return options_.whole_appends ? append_start_.value_or(next_) : next_; }
+    Position target() const { return append_start_.value_or(next_); }
 
     Result<void> advance_cursor() {
         const Position next = target();
@@ -251,7 +250,7 @@ private:
     Scope scope_;       // for a topic, this is the entire log until the topic is found
     Position next_{};   // the first record that has not been processed; 0 until find_start() has succeeded
     Position saved_{};  // where this consumer last read or wrote the cursor; 0 until the cursor exists
-    std::optional<Position> append_start_;  // if next_ is inside an append, its value before that append
+    std::optional<Position> append_start_;  // with whole_appends, the value of next_ before an unfinished append
     std::set<Position> unconfirmed_;        // the targets of later saves whose outcome is unknown
     /// For a pattern: the loss that the consumer accepts, that the cursor has stored, and that the tail last reported.
     Lsn accepted_loss_{}, saved_loss_{}, reported_loss_{};

@@ -46,7 +46,7 @@ export class Consumer {
   #options;
   #signals;
   #next = 0; // the first unprocessed record
-  #appendStart = 0; // if #next is inside an append, its value before that append
+  #appendStart = 0; // with wholeAppends, the value of #next before an unfinished append
   #stored = 0; // the last value of the cursor that was read or written, or 0 if it does not exist
   #unconfirmed = new Set(); // values that may have been written since then
   #saveAt = 0;
@@ -72,10 +72,9 @@ export class Consumer {
       while (!(await this.#consume(handler)));
     } catch (error) {
       // The last save ignores the signals. Its failure must not hide the error of a handler.
-      const target = (this.#options.wholeAppends && this.#appendStart) || this.#next;
       const isStopped = this.#isStop(error);
       try {
-        if (this.#stored) await this.#save(target, this.#gateways.startCall());
+        if (this.#stored) await this.#save(this.#gateways.startCall());
       } catch (failure) {
         if (isStopped) throw failure;
       }
@@ -126,7 +125,7 @@ export class Consumer {
     let isInHandler = false;
     try {
       // The first save creates a missing cursor, which a deletion may overtake before the read begins.
-      await this.#save(this.#next, this.#startCall());
+      await this.#save(this.#startCall());
       if (isPattern) source.as_of ||= (await this.#readCursor(this.#startCall()))?.as_of;
 
       const reader = new Reader(this.#gateways, this.#topicIds, source);
@@ -139,13 +138,13 @@ export class Consumer {
           await handler(record);
           isInHandler = false;
 
-          this.#appendStart = record.isContinued ? this.#appendStart || this.#next : 0;
+          this.#appendStart = this.#options.wholeAppends && record.isContinued ? this.#appendStart || this.#next : 0;
           this.#next = Number(record[unit]) + 1;
           if (performance.now() >= this.#saveAt) await this.#saveProgress();
         }
       }
 
-      await this.#save(this.#next, this.#startCall());
+      await this.#save(this.#startCall());
       return true;
     } catch (error) {
       // A new cursor of the log starts at the oldest available record. A jump in a pattern would skip other topics.
@@ -153,8 +152,7 @@ export class Consumer {
       if (!maySkip || !isRefused(error, "trimmed") || error.details.gapLsn) throw error;
       const { acceptedLoss, firstLsn, firstPosition } = error.details;
       if (isPattern) source.accepted_loss = acceptedLoss;
-      else this.#next = Math.max(this.#next, firstPosition ?? firstLsn);
-      this.#appendStart = 0;
+      else [this.#next, this.#appendStart] = [Math.max(this.#next, firstPosition ?? firstLsn), 0];
       return false;
     } finally {
       reading.abort();
@@ -171,11 +169,11 @@ export class Consumer {
     return (await pending).value;
   }
 
-  /** Advances the cursor to the end of the last complete append. */
+  /** Saves the cursor, and schedules the next save. */
   async #saveProgress() {
     const start = performance.now();
     try {
-      await this.#save(this.#appendStart || this.#next, this.#startCall());
+      await this.#save(this.#startCall());
     } catch (error) {
       // The reader may already have received the trimmed records, and reports the loss otherwise.
       if (!isRefused(error, "trimmed")) throw error;
@@ -184,9 +182,9 @@ export class Consumer {
     this.#saveAt = now + Math.min(Math.max(WORK_PER_SAVE * (now - start), SAVE_MS_MIN), SAVE_MS_MAX);
   }
 
-  /** @param {number} target @param {Call} call */
-  async #save(target, call) {
-    const unit = unitOf(this.#source);
+  /** Advances the cursor to where the next run is to start. @param {Call} call */
+  async #save(call) {
+    const unit = unitOf(this.#source), target = this.#appendStart || this.#next;
     while (this.#stored < target) {
       const query = { ...this.#source, allow_gaps: undefined, [unit]: target, [`expect_${unit}`]: this.#stored };
       this.#stored = await putCursor(this.#gateways, { ...call }, this.#path, { ...query, advance: true })

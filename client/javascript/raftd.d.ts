@@ -131,7 +131,7 @@ export interface ConsumeOptions extends ReadOptions, Pick<TailOptions, "allowGap
   follow?: boolean | undefined;
   /** Whether to continue with the remaining records if the next one was trimmed. */
   skipTrimmed?: boolean | undefined;
-  /** Whether the next run repeats an append within which this one ends. */
+  /** Whether the cursor is saved only at the end of an append, so that the next run repeats an unfinished one. */
   wholeAppends?: boolean | undefined;
 }
 

@@ -420,9 +420,8 @@ struct ConsumeOptions {
     /// If true, the consumer of the entire log skips the LSNs whose records were deleted from their topics. Otherwise
     /// consume() fails there with `not_found` and Reason::gap. A cursor with a hold meets no gap.
     bool allow_gaps = false;
-    /// A running consumer saves its cursor only at the end of an append. If this is true, so does one that stops or
-    /// fails, and the next run repeats the unfinished append. Set it if the handler collects records until one lacks
-    /// Record::is_continued. Otherwise the next run starts with the first record that was not processed.
+    /// If true, the cursor is saved only at the end of an append, so after a stop, a failure or a crash, the next run
+    /// repeats the unfinished append. Set it if the handler collects records until one lacks Record::is_continued.
     bool whole_appends = false;
 };
 

@@ -41,7 +41,7 @@ class Consumer:
         self._unit, self._key, self._gap_query = unit_of(topic), key_of(topic), gap_query(topic, allow_gaps)
         self._next = 0  # the first unprocessed record
         self._whole_appends = whole_appends
-        self._append_start = 0  # if `_next` is inside an append, its value before that append
+        self._append_start = 0  # with `whole_appends`, the value of `_next` before an unfinished append
         self._stored = 0  # the last position that was read or written; 0 if the cursor does not exist
         self._unconfirmed = set()  # positions that may have been written since then
         self._commit_at = 0.0  # when the next commit is due
@@ -51,7 +51,7 @@ class Consumer:
         """Advances past `record`, for which the handler returned `result`."""
         if result is not None:
             _check_result(result)
-        self._append_start = (self._append_start or self._next) if record.is_continued else 0
+        self._append_start = (self._append_start or self._next) if self._whole_appends and record.is_continued else 0
         self._next = getattr(record, self._key) + 1
 
     def finish(self, error):
@@ -142,7 +142,7 @@ class Consumer:
         if "closed" not in state:
             for record in pending:
                 yield record
-                if (not record.is_continued and get_time() >= commit_at) or "closed" in state:
+                if get_time() >= commit_at or "closed" in state:
                     return
 
     def _schedule_commit(self, duration):
@@ -152,7 +152,7 @@ class Consumer:
     def _commit_if_due(self, last):
         """Returns `last`, or the current end once a consumer that follows has passed `last`."""
         start = time.monotonic()
-        if self._append_start or (self._next <= last and start < self._commit_at):
+        if self._next <= last and start < self._commit_at:
             return last
 
         try:
@@ -171,7 +171,7 @@ class Consumer:
 
     def _get_target(self):
         """Returns the position at which the next run is to start."""
-        return self._append_start if self._whole_appends and self._append_start else self._next
+        return self._append_start or self._next
 
     def _commit(self, is_last=False):
         """Advances the cursor with compare-and-set. close() interrupts every commit but the last, which also

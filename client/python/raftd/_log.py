@@ -445,8 +445,8 @@ class Log(ReadMethods, CheckpointMethods, RetentionMethods):
             topic: If set, the consumer processes only this topic's records, and the cursor belongs to the topic. The
                 cursors of patterns and of the entire log share one set of names.
             allow_gaps: Without `topic`, whether to skip the LSNs whose records were deleted from their topics.
-            whole_appends: Whether the next run repeats an append within which this method ends. Set it if `handler`
-                collects records until one lacks `is_continued`.
+            whole_appends: Whether the cursor is saved only at the end of an append, so that the next run repeats an
+                unfinished one. Set it if `handler` collects records until one lacks `is_continued`.
 
         Raises:
             Refused: With the code `condition_failed` if another process moved the cursor, or `trimmed` if the next

@@ -171,11 +171,19 @@ class Api(OneMember):
         log.set_cursor("kept", first, hold=False)
         self.assertFalse(log.cursor_info("kept").has_hold)
 
-    def test_a_slow_consumer_commits_between_appends_that_arrived_together(self):
-        (log, first), cursors = self.prepare("slow", 1, 2, 1), []
-        with unittest.mock.patch.object(raftd._consumer, "_COMMIT_S_MAX", 0):
-            log.consume("slow", lambda _: cursors.append(log.cursor("slow")), follow=False)
-        self.assertEqual(cursors, [first, first + 1, first + 1, first + 3])
+    def test_a_slow_consumer_commits_inside_an_append_unless_appends_are_whole(self):
+        self.enterContext(unittest.mock.patch.object(raftd._consumer, "_COMMIT_S_MAX", 0))
+        log, cursors = self.log(), []
+        for whole_appends, expected in (False, [0, 1, 2, 3]), (True, [0, 1, 1, 3]):
+            first = self.prepare("slow", 1, 2, 1)[1]
+            log.consume("slow", lambda _: cursors.append(log.cursor("slow")), follow=False, whole_appends=whole_appends)
+            self.assertEqual([cursor - first for cursor in cursors[-4:]], expected)
+
+        # The rest of an append may belong to a topic that the consumer does not read.
+        log.append(raftd.NewRecord("debit", topic="slow/a"), raftd.NewRecord("credit", topic="fast"))
+        for topic in "slow/a", "slow/*":
+            log.consume("part", lambda _: None, topic=topic, follow=False, whole_appends=True)
+            self.assertEqual(log.cursor_info("part", topic=topic).lag_records, 0)
 
     @long_tier
     def test_a_consumer_repeats_a_whole_append_on_request(self):

@@ -60,7 +60,7 @@ TEST_F(PublicConsumer, WholeAppendIsRepeatedOnRequest) {
     EXPECT_EQ(position(), kRecords + 1);
 }
 
-TEST_F(PublicConsumer, SavesByTimeAndOnlyAtTheEndOfAnAppend) {
+TEST_F(PublicConsumer, SavesByTimeAndInsideAnAppendUnlessAppendsAreWhole) {
     for (int i = 0; i < 3; ++i) ASSERT_TRUE(api->append({"debit", "credit"}));
     const auto handler = [&](const Record& record) {
         if (record.lsn == Lsn{251}) run_for(seconds(1));
@@ -68,7 +68,13 @@ TEST_F(PublicConsumer, SavesByTimeAndOnlyAtTheEndOfAnAppend) {
         if (record.lsn > Lsn{251} && record.lsn != Lsn{254}) seen.push_back(Lsn{position()});
     };
     ASSERT_TRUE(api->consume("c", handler, {.follow = false}));
-    EXPECT_EQ(seen, (std::vector{Lsn{1}, Lsn{253}, Lsn{255}, Lsn{255}}));
+    EXPECT_EQ(seen, (std::vector{Lsn{252}, Lsn{252}, Lsn{255}, Lsn{255}}));
+
+    seen.clear();
+    ASSERT_TRUE(api->set_cursor("c", Lsn{1}));
+    ASSERT_TRUE(api->consume("c", handler, {.follow = false, .whole_appends = true}));
+    EXPECT_EQ(seen, (std::vector{Lsn{251}, Lsn{251}, Lsn{255}, Lsn{255}}));
+    EXPECT_EQ(position(), 257u);
 }
 
 TEST_F(PublicConsumer, FollowingConsumerSavesWhenCaughtUp) {

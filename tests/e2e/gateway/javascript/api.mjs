@@ -171,6 +171,26 @@ test("a tail follows until it is stopped", async () => {
   assert.equal((await waiting.next()).done, true);
 });
 
+test("a slow consumer saves inside an append, unless appends are whole", async (t) => {
+  const topic = "import", clock = performance;
+  await log.append(["a", "b", "c"], { topic });
+  await log.append([{ topic, data: "d" }, { topic: "other", data: "the rest of the append" }]);
+  let skippedMs = 0;
+  globalThis.performance = { now: () => clock.now() + skippedMs, markResourceTiming() {} };
+  t.after(() => (globalThis.performance = clock));
+
+  for (const [wholeAppends, expected] of [[false, [1, 2, 3, 4]], [true, [1, 1, 1, 4]]]) {
+    const name = `import-${wholeAppends}`, cursors = [];
+    const cursor = async () => (await admin("GET", `/v1/cursors/${name}?topic=import`)).position;
+    const handler = async () => {
+      cursors.push(await cursor());
+      skippedMs += 1000; // A save is due after each record.
+    };
+    await log.consume(name, handler, { topic, follow: false, wholeAppends });
+    assert.deepEqual([cursors, await cursor()], [expected, 5]);
+  }
+});
+
 test("a consumer continues at the first record that it has not processed", async () => {
   const topic = "work", seen = [], cursor = async () => (await admin("GET", "/v1/cursors/c%2F1?topic=work")).position;
   await log.append("a", { topic });
