@@ -96,6 +96,7 @@ private:
     /// Opens a tail at `next_`, passes its records to the handler and saves the cursor from time to time. Returns when
     /// the tail ends, a stop is requested, or something fails.
     Result<void> process_records() {
+        if (options_.to && options_.to->number().value_or(next_) < next_) return {};
         if (scope_.is_pattern() && as_of_ == Index{}) {  // A deletion may already have overtaken the new cursor.
             TRY(cursor, impl_.read_cursor(scope_, name_));
             as_of_ = cursor.as_of;
@@ -103,6 +104,7 @@ private:
 
         Tail tail = client::open_consumer_tail(client_, client::in_scope(next_, scope_),
                                                {.follow = options_.follow,
+                                                .to = options_.to,
                                                 .topic = scope_,
                                                 .accepted_loss = accepted_loss_,
                                                 .as_of = as_of_,
@@ -269,6 +271,11 @@ Result<void> Client::consume(std::string_view name, const std::function<Result<v
     if (!handler) return error(Errc::bad_input, "consume() needs a handler");
     if (name.empty()) return error(Errc::bad_input, "a cursor name must not be empty");
     if (options.topic.is_pattern()) TRY_VOID(Pattern::parse(options.topic.name()));
+    if (options.to) {
+        TRY_VOID(client::check_location(*options.to, options.topic));
+        if (!options.to->number() && !options.to->time_ms())
+            return error(Errc::bad_input, "a consumer can end only at a number or a time");
+    }
     return Consumer(*this, name, handler, options).run();
 }
 

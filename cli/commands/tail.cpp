@@ -59,6 +59,12 @@ struct TailRange {
     uint64_t count = UINT64_MAX;
     bool counts_back_from_to = false;  // -n with --to: select the `from.count()` records ending at --to
     Cursor exec_cursor;                // with --exec: the result of prepare_cursor()
+
+    /// Returns where the range ends, if it has an end and is not empty.
+    std::optional<Location> last() const {
+        if (to > Position{}) return client::in_scope(*to, scope);
+        return to_ms != UINT64_MAX ? std::optional(From::unix_ms(to_ms)) : std::nullopt;
+    }
 };
 
 /// Sets where `range` starts, from --from or -n. Without either, the start depends on the scope and on --to.
@@ -389,8 +395,7 @@ public:
 private:
     Tail open_tail() {
         TailOptions options = range_.options;
-        if (range_.to_ms != UINT64_MAX) options.to = From::unix_ms(range_.to_ms);
-        if (range_.to) options.to = client::in_scope(*range_.to, range_.scope);
+        options.to = range_.last();
         options.topic = range_.scope;
         return client_.tail(client::in_scope(range_.from, range_.scope), options);
     }
@@ -715,8 +720,7 @@ Result<ExitCode> run_tail(const Context& context, const TailFlags& flags) {
                                   .follow = range.options.follow,
                                   .skip_trimmed = options.skip_trimmed,
                                   .allow_gaps = options.allow_gaps,
-                                  .to = range.to.value_or(Position{UINT64_MAX}),
-                                  .to_ms = range.to_ms,
+                                  .to = range.last(),
                                   .count = range.count});
     return TailCommand(context, options, connection, range).run();
 }

@@ -18,11 +18,10 @@ public:
         : context_(context), client_(client), options_(options), scope_(options.scope) {}
 
     Result<void> run() {
-        // Once the time in --to is over, a read without following gets the remaining records.
-        Result<void> result = consume(options_.follow);
-        if (result && has_time_passed_ && !is_done()) result = consume(false);
+        const Result<void> result = consume();
+        if (result) note_final_gap();
 
-        if (!save_failure_) return state_ == State::reached_end ? Result<void>() : with_skip_hint(result);
+        if (!save_failure_) return state_ == State::interrupted ? Result<void>() : with_skip_hint(result);
         // Report both failures, because the hint of the first one assumes that the cursor is up to date.
         if (state_ == State::command_failed) print_warning(context_, result.error().message);
         return with_skip_hint(*save_failure_);
@@ -31,39 +30,43 @@ public:
 private:
     enum class State : uint8_t {
         running,
-        reached_end,  // process() has declined a record, which it can only do by returning an error
+        interrupted,  // process() has declined a record, which it can only do by returning an error
         command_failed,
     };
 
-    Result<void> consume(bool follow) {
+    Result<void> consume() {
         return client_.consume(options_.cursor, [this](const Record& record) { return process(record); },
-                               {.follow = follow,
+                               {.follow = options_.follow,
                                 .skip_trimmed = options_.skip_trimmed,
-                                .should_stop = [this, follow] { return is_done() || (follow && poll_time_bound()); },
+                                .should_stop = [this] { return is_done(); },
                                 .topic = scope_,
                                 .on_warning = [this](const Error& problem) { on_warning(problem); },
-                                .allow_gaps = options_.allow_gaps});
+                                .allow_gaps = options_.allow_gaps,
+                                .to = options_.to});
     }
 
-    bool is_done() const { return is_interrupted() || processed_ >= options_.count || next_ > options_.to; }
+    bool is_done() const { return is_interrupted() || processed_ >= options_.count; }
 
-    /// Returns true if the log has all records up to the time in --to.
-    bool poll_time_bound() {
-        has_time_passed_ = admin_.has_log_passed(options_.to_ms, started_at_);
-        return has_time_passed_;
+    /// Warns once if the consumer has reached `position` by skipping a gap.
+    void note_gap_before(Position position) {
+        if (!options_.allow_gaps || has_noted_gap_ || position <= next_) return;
+        has_noted_gap_ = true;
+        print_note(context_, gap_warning(as_lsn(next_)));
+    }
+
+    /// Warns of a gap at the end of the range, which no later record reveals.
+    void note_final_gap() {
+        if (!options_.allow_gaps || !options_.to || is_done()) return;
+        if (const Result<Cursor> cursor = client_.cursor(options_.cursor, scope_)) note_gap_before(cursor->position);
     }
 
     Result<void> process(const Record& record) {
         const Position number = record.position_in(scope_);
-        const bool has_skipped = options_.allow_gaps && number > next_ && next_ <= options_.to;
-        if (has_skipped && !has_noted_gap_) {
-            has_noted_gap_ = true;
-            print_note(context_, gap_warning(as_lsn(next_)));
-        }
+        note_gap_before(number);
 
-        if (is_interrupted() || number > options_.to || timestamp_ms(record) > options_.to_ms) {
-            state_ = State::reached_end;
-            return error(Errc::failed, "the record is outside the requested range");
+        if (is_interrupted()) {
+            state_ = State::interrupted;
+            return error(Errc::failed, "interrupted");
         }
 
         auto result = run_shell_command(options_.command, record, fmt::format("{} {}", scope_.unit(), number), [&] {
@@ -90,14 +93,12 @@ private:
 
         print_warning(context_, problem.message + (is_skip ? "; skipping the trimmed records" : "; retrying"));
         if (!is_skip || scope_.is_pattern()) return;
-        if (const auto first = client_.locate(Location::first(), scope_)) next_ = *first;  // may be after --to
+        if (const auto first = client_.locate(Location::first(), scope_)) next_ = *first;
     }
 
     Result<void> with_skip_hint(Result<void> result) const {
-        if (!result && result.error().reason == Reason::gap) {
-            if (next_ > options_.to) return {};  // the gap follows the requested range
+        if (!result && result.error().reason == Reason::gap)
             return wrap_error(result.error(), Errc::not_found, result.error().message, kAllowGapsHint);
-        }
         if (result || result.error().reason != Reason::trimmed) return result;
 
         // A consumer that has processed nothing accepts the loss once, whereas the flag would also accept later ones.
@@ -120,9 +121,6 @@ private:
     Position next_ = options_.stored.position;  // the first record that has not been processed
     uint64_t processed_ = 0;
     std::optional<Error> save_failure_;  // of the save that follows the end of State::running
-    client::Admin admin_{client_};
-    const Instant started_at_ = admin_.now();
-    bool has_time_passed_ = false;
     bool has_noted_interrupt_ = false;
     bool has_noted_gap_ = false;
 };

@@ -1,6 +1,7 @@
 // `raftctl tail --cursor NAME --exec COMMAND`, which is Client::consume() with a shell command as the handler.
 #pragma once
 
+#include <optional>
 #include <string>
 
 #include "cli/cluster/connect.h"
@@ -17,8 +18,7 @@ struct ExecConsumerOptions {
     bool follow = false;          // wait for new records at the end of the log
     bool skip_trimmed = false;    // continue at the oldest available record if the next one was trimmed
     bool allow_gaps = false;      // skip the LSNs of the entire log that have no record
-    Position to{UINT64_MAX};      // the last record to process
-    uint64_t to_ms = UINT64_MAX;  // the last timestamp to process
+    std::optional<Location> to;   // the last record or timestamp to process
     uint64_t count = UINT64_MAX;  // the maximum number of records to process
 };
 

@@ -15,6 +15,8 @@ namespace {
 
 /// The first topics of a pattern usually show whether the default applies to any of its topics.
 constexpr uint32_t kSampledTopicsMax = 16;
+/// Limit the reads of patterns, which are not pipelined. A cursor that they leave undecided counts as overtaken.
+constexpr size_t kPatternReadsMax = 16, kRecordsPerReadMax = 1000;
 
 /// Maps a topic's name or a pattern to one of its topics that follows the default, and is thus trimmed with the log.
 using DefaultTopics = std::map<std::string, TopicInfo>;
@@ -22,14 +24,34 @@ using DefaultTopics = std::map<std::string, TopicInfo>;
 /// Returns true or false if `cursor` alone shows whether it is overtaken, and std::nullopt if its topics decide.
 std::optional<bool> judge_without_topics(const Cursor& cursor, const RetentionInfo& retention, Lsn before) {
     const Scope scope = cursor.scope();
-    if (scope.is_topic()) {
-        if (cursor.lag_records == 0 || cursor.is_trimmed) return cursor.is_trimmed;
-        return std::nullopt;
-    }
+    if (!scope.is_topic() && as_lsn(cursor.position) >= before) return false;
+    if (scope.is_log()) return true;
+    if (cursor.lag_records == 0 || cursor.is_trimmed) return cursor.is_trimmed;
 
-    if (as_lsn(cursor.position) >= before) return false;
-    if (scope.is_log() || !has_topic_policies(retention)) return true;
+    // The lag of a pattern ends with its last record.
+    const bool is_lag_trimmed = scope.is_pattern() && as_lsn(cursor.position) + cursor.lag_records <= before;
+    if (is_lag_trimmed && !has_topic_policies(retention)) return true;
     return std::nullopt;
+}
+
+/// Returns false if a read shows that the trim removes no unread record of the pattern of `cursor`.
+bool may_lose_records(Client& client, const Cursor& cursor, Lsn before) {
+    Tail tail = client.tail(as_lsn(cursor.position),
+                            {.to = before - 1, .topic = cursor.scope(), .accepted_loss = cursor.accepted_loss});
+    std::vector<std::string> names;
+    while (names.size() < kRecordsPerReadMax) {
+        const Result<std::optional<Record>> record = tail.next();
+        if (!record) return true;
+        if (!*record) break;
+        names.emplace_back((*record)->topic);
+    }
+    if (names.empty() || names.size() == kRecordsPerReadMax) return !names.empty();
+
+    const auto topics = client.topics(Pattern::parse(cursor.topic).value().literal());
+    std::ranges::sort(names);
+    return !topics || std::ranges::any_of(*topics, [&](const TopicInfo& topic) {
+        return follows_default(topic) && std::ranges::binary_search(names, topic.name);
+    });
 }
 
 /// Looks up `scopes`, which are names of topics and patterns. Omits a scope if a trim removes none of its records.
@@ -84,13 +106,20 @@ Result<std::vector<Cursor>> find_overtaken_cursors(Client& client, const Retenti
 
     // If a topic has records that the trim keeps, only the LSN of the cursor's next record decides.
     std::vector<client::TopicPosition> positions;
+    size_t pattern_reads = 0;
     for (size_t i = 0; i < cursors.size(); ++i) {
         if (verdicts[i].has_value()) continue;
         const auto topic = topics.find(cursors[i].topic);
-        if (topic == topics.end() || cursors[i].scope().is_pattern() || topic->second.end_lsn <= before)
-            verdicts[i] = topic != topics.end();
-        else
+        if (topic == topics.end()) {
+            verdicts[i] = false;
+        } else if (cursors[i].scope().is_pattern()) {
+            ++pattern_reads;
+            verdicts[i] = pattern_reads > kPatternReadsMax || may_lose_records(client, cursors[i], before);
+        } else if (topic->second.end_lsn <= before) {
+            verdicts[i] = true;
+        } else {
             positions.push_back({topic->second.scope().as_partition(), cursors[i].position});
+        }
     }
     TRY(records, client::find_each_record(client, positions));
 

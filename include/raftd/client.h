@@ -423,6 +423,9 @@ struct ConsumeOptions {
     /// If true, the cursor is saved only at the end of an append, so after a stop, a failure or a crash, the next run
     /// repeats the unfinished append. Set it if the handler collects records until one lacks Record::is_continued.
     bool whole_appends = false;
+    /// If set, consume() returns after the record with this number, or before the first record that is newer than this
+    /// time, even with `follow`. The other forms are invalid.
+    std::optional<Location> to = {};
 };
 
 /// Settings for Client::set_cursor().

@@ -77,6 +77,18 @@ TEST_F(PublicConsumer, SavesByTimeAndInsideAnAppendUnlessAppendsAreWhole) {
     EXPECT_EQ(position(), 257u);
 }
 
+TEST_F(PublicConsumer, EndsAtItsBoundEvenIfItFollows) {
+    const auto consume_to = [&](const Location& to) {
+        return api->consume("c", [&](const Record& record) { seen.push_back(record.lsn); }, {.to = to});
+    };
+    for (const uint64_t to : {2u, 2u, 1u}) ASSERT_TRUE(consume_to(Lsn{to}));
+    ASSERT_TRUE(consume_to(Location::unix_ms(1)));
+    EXPECT_EQ(seen, (std::vector{Lsn{1}, Lsn{2}}));
+    EXPECT_EQ(position(), 3u);
+    for (const Location& to : {Location::end(), Location::first(), Location(Position{5}), Location(Lsn{})})
+        EXPECT_EQ(consume_to(to).error().code, Errc::bad_input);
+}
+
 TEST_F(PublicConsumer, FollowingConsumerSavesWhenCaughtUp) {
     const Instant start = kernel.now();
     bool has_appended = false;
