@@ -12,6 +12,7 @@ raftd_add_library(raftd_state PCH raftd_fmt_pch
         evicted_producers.cpp
         gateway_registry.cpp
         later_entries.cpp
+        loss_stamps.cpp
         partition_names.cpp
         position_marks.cpp
         producer_registry.cpp
@@ -20,6 +21,7 @@ raftd_add_library(raftd_state PCH raftd_fmt_pch
         state.cpp
         state_format.cpp
         state_loader.cpp
+        state_losses.cpp
         state_owners.cpp
         state_restore.cpp
         store.cpp

@@ -20,6 +20,15 @@ CursorRecord record_of(const Cursor& cursor) {
             cursor.changed_by,    cursor.negative_offset};
 }
 
+/// Omits a stamp that equals the end, which keeps the format of the levels without stamps.
+std::string encode_loss(const DeletionLoss& loss) {
+    ByteWriter writer;
+    writer.put(loss.deleted_at);
+    writer.put(loss.end);
+    if (loss.stamp != loss.end) writer.put(loss.stamp);
+    return std::string(as_text(writer.view()));
+}
+
 /// Returns true if `change` sets or advances a cursor, and has a hold or a pattern only where one is allowed.
 bool is_well_formed(const pb::CursorChange& change) {
     if (change.op() != pb::CursorChange::SET && change.op() != pb::CursorChange::ADVANCE) return false;
@@ -29,14 +38,13 @@ bool is_well_formed(const pb::CursorChange& change) {
     return !change.hold() && Scope(pattern).is_pattern() && Pattern::parse(pattern).has_value();
 }
 
-/// Returns what the cursor of a pattern stores once `change` has moved it from `previous` to `next`, in a log that ends
-/// before `end`. Returns nullptr if the change is an advance that passes lost records, although its sender has not
-/// checked for deletions.
+/// Returns what the cursor of a pattern stores once `change` has moved it from `previous` to `next`. Returns nullptr if
+/// the change is an advance that passes lost records, although its sender has not checked for deletions.
 std::shared_ptr<const PatternRead> change_read(const PatternRead& previous, const pb::CursorChange& change, Lsn next,
-                                               Lsn end) {
+                                               Lsn accepted_loss_max) {
     // An advance can only raise the loss that the reader accepts, whereas a set replaces it.
     const bool is_set = change.op() == pb::CursorChange::SET;
-    PatternRead read{change.pattern(), std::min(Lsn{change.accepted_loss()}, end)};
+    PatternRead read{change.pattern(), std::min(Lsn{change.accepted_loss()}, accepted_loss_max)};
     if (!is_set) read.accepted_loss = std::max(read.accepted_loss, previous.accepted_loss);
 
     // A set discards the recorded loss if it accepts that deletion or changes the pattern. Otherwise the loss stays
@@ -44,7 +52,7 @@ std::shared_ptr<const PatternRead> change_read(const PatternRead& previous, cons
     // noticed the deletion, so it may not move past the loss.
     const bool starts_afresh =
         is_set && (Index{change.as_of()} >= previous.loss.deleted_at || read.pattern != previous.pattern);
-    if (!starts_afresh && previous.loss.end > read.accepted_loss) {
+    if (!starts_afresh && previous.loss.stamp > read.accepted_loss) {
         if (previous.loss.end > next)
             read.loss = previous.loss;
         else if (!is_set && change.as_of() == 0)
@@ -59,8 +67,8 @@ class LossFinder {
 public:
     explicit LossFinder(std::span<const DeletedTopic> topics) : topics_(topics) {}
 
-    /// Returns the LSN after the last record of the topics that the pattern of a cursor covers, or 0 if it covers none.
-    Lsn find_end(std::string_view pattern) {
+    /// Returns the loss of the topics that the pattern of a cursor covers.
+    Loss find(std::string_view pattern) {
         // The pattern is `PREFIX*` or `NAME@*`. Parsing it would cost more than the search, which usually finds
         // nothing.
         const bool is_exact = pattern.ends_with("@*");
@@ -70,25 +78,25 @@ public:
         if (first == topics_.end() || !has_literal(*first)) return {};
 
         // Each distinct pattern visits only the names that start with its literal, and a name has at most 256 prefixes.
-        const auto [known, is_new] = ends_.try_emplace({first - topics_.begin(), literal.size(), is_exact});
-        Lsn& end = known->second;
-        if (!is_new) return end;
+        const auto [known, is_new] = losses_.try_emplace({first - topics_.begin(), literal.size(), is_exact});
+        Loss& loss = known->second;
+        if (!is_new) return loss;
         const std::span candidates(first, std::partition_point(first, topics_.end(), has_literal));
         matches_ += candidates.size();
 
         const std::optional<Pattern> exact = is_exact ? std::optional(Pattern::parse(pattern).value()) : std::nullopt;
         for (const DeletedTopic& topic : candidates)
-            if (!exact || exact->covers(topic.name)) end = std::max(end, topic.end);
-        return end;
+            if (!exact || exact->covers(topic.name)) loss.extend(topic.loss());
+        return loss;
     }
 
     /// Returns the cost of the searches that found topics, in the unit of ApplyResult::work.
-    uint64_t work() const { return ends_.size() * kPatternCursorWork + matches_ / kMatchesPerWork; }
+    uint64_t work() const { return losses_.size() * kPatternCursorWork + matches_ / kMatchesPerWork; }
 
 private:
     const std::span<const DeletedTopic> topics_;
     /// The first topic that starts with a literal and the literal's size identify that literal.
-    std::map<std::tuple<ptrdiff_t, size_t, bool>, Lsn> ends_;
+    std::map<std::tuple<ptrdiff_t, size_t, bool>, Loss> losses_;
     uint64_t matches_ = 0;
 };
 
@@ -118,7 +126,7 @@ Position end_of(const Scope& scope, Lsn lsn_next, const TopicTable& topics) {
 }
 
 Rejection CursorTable::apply_change(const EntryHeader& header, const pb::Command& command, const TopicTable& topics,
-                                    const CursorFloors& floors) {
+                                    const CursorBounds& bounds) {
     const pb::CursorChange& change = command.request().change_cursor();
     const ChangeId id = change_id_of(header, command);
     const std::string& name = change.name();
@@ -146,13 +154,13 @@ Rejection CursorTable::apply_change(const EntryHeader& header, const pb::Command
 
     // The position must lie within the log or the topic. Only a cursor of the entire log has a lower limit, because
     // topics may have live records before the trim point.
-    const Position first = scope.is_topic() || !pattern.empty() ? Position{1} : as_position(floors.without_hold);
+    const Position first = scope.is_topic() || !pattern.empty() ? Position{1} : as_position(bounds.without_hold);
     // An advance to a trimmed position is no error if the cursor is already at least that far. It comes from a slower
     // consumer or is a delayed request.
     if (advances_existing && position < first && position <= existing->position) return Rejection::none;
     if (position < first) return Rejection::trimmed;
     // A hold promises its reader every later record, so it cannot start where the files may already omit some.
-    if (is_set && change.hold() && as_lsn(position) < floors.with_hold) return Rejection::trimmed;
+    if (is_set && change.hold() && as_lsn(position) < bounds.with_hold) return Rejection::trimmed;
     if (position > end) return Rejection::beyond_end;
 
     // The limits apply only to new cursors, so existing ones can move even if the table is full.
@@ -173,7 +181,7 @@ Rejection CursorTable::apply_change(const EntryHeader& header, const pb::Command
 
     if (!pattern.empty()) {
         cursor.pattern_read = change_read(existing != nullptr ? existing->read() : PatternRead{}, change,
-                                          as_lsn(cursor.position), as_lsn(end));
+                                          as_lsn(cursor.position), bounds.accepted_loss_max);
         if (!cursor.pattern_read) return Rejection::unread_deleted;
     }
 
@@ -235,14 +243,14 @@ uint64_t CursorTable::record_losses(std::span<const DeletedTopic> topics) {
     LossFinder losses(topics);
     for (auto& [name, cursor] : cursors_.at(kNoTopic)) {
         if (!cursor.pattern_read) continue;
-        const Lsn end = losses.find_end(cursor.read().pattern);
-        if (!cursor.would_lose(end)) continue;
+        const Loss loss = losses.find(cursor.read().pattern);
+        if (!cursor.is_stopped_by(loss)) continue;
 
         // A cursor remembers the first deletion that overtook it, and the end of all records that it has lost. Copies
         // of the cursor share the PatternRead, so it is replaced instead of modified.
         PatternRead read = cursor.read();
         if (!cursor.has_loss()) read.loss.deleted_at = topics.front().deleted_at;
-        read.loss.end = std::max(read.loss.end, end);
+        read.loss.extend(loss);
         cursor.pattern_read = std::make_shared<const PatternRead>(std::move(read));
     }
 
@@ -366,8 +374,7 @@ std::string CursorTable::encode(StoreBatch& content, std::string_view from, uint
             const std::string_view loss = as_text(std::as_bytes(std::span(&cursor.read().accepted_loss, 1)));
             content.keys[std::string(kCursorPatternPrefix) + name] = std::string(loss) + cursor.read().pattern;
             if (cursor.has_loss())
-                content.keys[std::string(kCursorLossPrefix) + name] =
-                    as_text(std::as_bytes(std::span(&cursor.read().loss, 1)));
+                content.keys[std::string(kCursorLossPrefix) + name] = encode_loss(cursor.read().loss);
         }
     }
     return {};
@@ -397,9 +404,11 @@ bool CursorTable::decode_loss(std::string_view name, std::string_view value) {
 
     ByteReader reader(as_bytes(value));
     PatternRead read = cursor.read();
-    read.loss = reader.get<DeletionLoss>();
+    read.loss.deleted_at = reader.get<Index>();
+    read.loss.end = reader.get<Lsn>();
+    read.loss.stamp = reader.is_at_end() ? read.loss.end : std::max(read.loss.end, reader.get<Lsn>());
     cursor.pattern_read = std::make_shared<const PatternRead>(std::move(read));
-    return reader.is_at_end() && !cursor.read().pattern.empty() && cursor.would_lose(cursor.read().loss.end);
+    return reader.is_at_end() && !cursor.read().pattern.empty() && cursor.is_stopped_by(cursor.read().loss);
 }
 
 bool CursorTable::decode_entry(std::string_view key, std::string_view value) {

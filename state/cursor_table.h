@@ -34,16 +34,15 @@ inline bool is_committed_offset(TopicId topic, std::string_view name) {
 }
 
 /// The unread records that the cursor of a pattern has lost because their topics were deleted. All zeros if none.
-struct DeletionLoss {
+struct DeletionLoss : Loss {
     Index deleted_at{};  // the first of those deletions
-    Lsn end{};           // the LSN after the last lost record
     bool operator==(const DeletionLoss&) const = default;
 };
 
 /// What the cursor of a pattern stores in addition to its position.
 struct PatternRead {
     std::string pattern;
-    Lsn accepted_loss{};  // the reader accepts that records before this LSN are lost
+    Lsn accepted_loss{};  // the reader accepts the losses whose stamps are at most this value
     DeletionLoss loss{};
 };
 
@@ -56,14 +55,14 @@ struct Cursor {
     ChangeId changed_by{};        // the request that made the last update
     int64_t negative_offset = 0;  // if nonzero, a consumer group committed this value instead of a position
     /// Set only for the cursor of a pattern, so that the many committed offsets stay small. `position` is then an LSN
-    /// that may be trimmed. Invariant: the loss is all zeros unless would_lose() is true for its end.
+    /// that may be trimmed. Invariant: the loss is all zeros unless is_stopped_by() is true for it.
     std::shared_ptr<const PatternRead> pattern_read{};
     std::string metadata{};  // what a consumer group committed with the position
     uint64_t owner = 0;      // see owner_after_write() and pb::CursorWriter
     /// Returns the contents of `pattern_read`, which are empty for a cursor without a pattern.
     const PatternRead& read() const;
-    /// Returns true if the reader of the pattern has neither passed the LSNs before `end` nor accepted their loss.
-    bool would_lose(Lsn end) const { return end > std::max(as_lsn(position), read().accepted_loss); }
+    /// Returns true if the reader of the pattern has neither passed nor accepted `loss`.
+    bool is_stopped_by(const Loss& loss) const { return loss.stops_reader(as_lsn(position), read().accepted_loss); }
     bool has_loss() const { return read().loss != DeletionLoss{}; }
     /// Returns the first LSN that the hold protects. Requires `hold`, which only a cursor of the entire log can have.
     Lsn held_from() const { return as_lsn(position); }
@@ -104,10 +103,11 @@ std::optional<CursorKey> parse_cursor_key(std::string_view key);
 /// a topic that does not exist.
 Position end_of(const Scope& scope, Lsn lsn_next, const TopicTable& topics);
 
-/// The lowest LSNs at which a cursor of the entire log can be set.
-struct CursorFloors {
-    Lsn without_hold{};  // the trim point
-    Lsn with_hold{};     // the start of the complete log
+/// The limits on the LSNs in a cursor of the entire log or of a pattern.
+struct CursorBounds {
+    Lsn without_hold{};       // the lowest position in the entire log, which is the trim point
+    Lsn with_hold{};          // the lowest position with a hold, which is the start of the complete log
+    Lsn accepted_loss_max{};  // a higher value would accept losses that have not happened yet
 };
 
 /// Holds the cursors. Updates are deterministic, and an invalid command is rejected without changing the table.
@@ -122,7 +122,7 @@ public:
     /// Sets, advances or removes one cursor. The state does not know which positions of a topic were trimmed, so a
     /// topic's cursor may be set to any of them.
     Rejection apply_change(const EntryHeader& header, const pb::Command& command, const TopicTable& topics,
-                           const CursorFloors& floors);
+                           const CursorBounds& bounds);
     /// Applies the commit of a Kafka group atomically. If the commit is rejected, no cursor changes.
     Rejection apply_commit(const EntryHeader& header, const pb::Command& command, const TopicTable& topics);
     /// Records what the cursors of patterns have lost with the `topics` that one entry has deleted, which must be in

@@ -10,11 +10,12 @@ namespace raftd::state {
 
 size_t DeletedTopics::add(DeletedTopic topic) {
     CHECK(last_index() <= topic.deleted_at);
+    topic.stamp = std::max(topic.stamp, topic.end);
     topics_.push_back(std::move(topic));
     if (topics_.size() <= kCountMax) return 0;
 
     // Fold the oldest deletion into a summary. A summary may report a loss that did not happen, but never hides one.
-    summarize(topics_.front().name, {topics_.front().deleted_at, topics_.front().end});
+    summarize(topics_.front().name, {topics_.front().deleted_at, topics_.front().loss()});
     topics_.pop_front();
     if (summaries_.size() <= kSummariesMax) return std::bit_width(summaries_.size());
 
@@ -31,8 +32,10 @@ void DeletedTopics::summarize(const std::string& prefix, Summary summary) {
     const std::string merged = at != summaries_.end() && prefix.starts_with(at->first) ? at->first : prefix;
 
     // Absorb all summaries that the resulting prefix covers.
-    for (; at != summaries_.end() && at->first.starts_with(merged); at = summaries_.erase(at))
-        summary = {std::max(summary.deleted_at, at->second.deleted_at), std::max(summary.end, at->second.end)};
+    for (; at != summaries_.end() && at->first.starts_with(merged); at = summaries_.erase(at)) {
+        summary.deleted_at = std::max(summary.deleted_at, at->second.deleted_at);
+        summary.loss.extend(at->second.loss);
+    }
     summaries_.emplace_hint(at, merged, summary);
 }
 
@@ -47,30 +50,42 @@ std::string DeletedTopics::find_longest_common_prefix() const {
     return std::string(longest);
 }
 
-Lsn DeletedTopics::find_loss_end(const Pattern& pattern, const Reader& reader) const {
-    Lsn end{};
+Loss DeletedTopics::find_loss(const Pattern& pattern, const Reader& reader) const {
+    Loss total;
+    bool is_stopped = false;
+    const auto add_loss = [&](const Loss& loss) {
+        total.extend(loss);
+        is_stopped = is_stopped || loss.stops_reader(reader.next, reader.accepted_loss);
+    };
 
     // The summaries stand for deletions before the oldest topic, so they matter only if that topic does.
     if (!topics_.empty() && topics_.front().deleted_at > reader.as_of)
         for (const auto& [prefix, summary] : summaries_) {
             const bool overlaps = prefix.starts_with(pattern.literal()) || pattern.literal().starts_with(prefix);
-            if (overlaps && summary.deleted_at > reader.as_of) end = std::max(end, summary.end);
+            if (overlaps && summary.deleted_at > reader.as_of) add_loss(summary.loss);
         }
 
     // The reader disregards the deletions up to `as_of`, and topics that begin after the end of its read.
     for (auto topic = topics_.rbegin(); topic != topics_.rend() && topic->deleted_at > reader.as_of; ++topic)
-        if (topic->begin < reader.stop && pattern.covers(topic->name)) end = std::max(end, topic->end);
-    return end > reader.next ? end : Lsn{};
+        if (topic->begin < reader.stop && pattern.covers(topic->name)) add_loss(topic->loss());
+    return is_stopped ? total : Loss{};
 }
 
 std::string DeletedTopics::encode() const {
     if (topics_.empty()) return {};
 
+    // The stamps are omitted if they equal the ends, which keeps the format of the levels without stamps.
+    const auto is_stamped = [](const Loss& loss) { return loss.stamp != loss.end; };
+    const bool has_stamps = std::ranges::any_of(topics_, is_stamped, &DeletedTopic::loss) ||
+                            std::ranges::any_of(summaries_, is_stamped, [](auto& item) { return item.second.loss; });
+
     ByteWriter writer;
     writer.put(uint64_t{summaries_.size()});
-    writer.put(uint64_t{0});  // reserved
+    writer.put(uint64_t{has_stamps ? 1u : 0u});
     for (const auto& [prefix, summary] : summaries_) {
-        writer.put(summary);
+        writer.put(summary.deleted_at);
+        writer.put(summary.loss.end);
+        if (has_stamps) writer.put(summary.loss.stamp);
         writer.put_text(prefix);
     }
 
@@ -78,6 +93,7 @@ std::string DeletedTopics::encode() const {
         writer.put(topic.deleted_at);
         writer.put(topic.begin);
         writer.put(topic.end);
+        if (has_stamps) writer.put(topic.stamp);
         writer.put_text(topic.name);
     }
     return std::string(as_text(writer.view()));
@@ -86,12 +102,16 @@ std::string DeletedTopics::encode() const {
 bool DeletedTopics::decode(std::string_view value) {
     ByteReader reader(as_bytes(value));
     const auto count = reader.get<uint64_t>();
-    if (count > kSummariesMax || reader.get<uint64_t>() != 0) return false;
+    const auto has_stamps = reader.get<uint64_t>();
+    if (count > kSummariesMax || has_stamps > 1) return false;
+    const auto get_stamp = [&](Lsn end) { return has_stamps != 0 ? std::max(end, reader.get<Lsn>()) : end; };
 
     // If summarize() merges two stored summaries, one prefix starts with the other, and the value is invalid.
     Index summarized{};
     for (uint64_t number = 0; number < count; ++number) {
-        const auto summary = reader.get<Summary>();
+        Summary summary{.deleted_at = reader.get<Index>()};
+        summary.loss.end = reader.get<Lsn>();
+        summary.loss.stamp = get_stamp(summary.loss.end);
         const std::string prefix(reader.get_text());
         summarize(prefix, summary);
         if (prefix.size() > kTopicNameBytesMax || summaries_.size() != number + 1) return false;
@@ -104,6 +124,7 @@ bool DeletedTopics::decode(std::string_view value) {
         topic.deleted_at = reader.get<Index>();
         topic.begin = reader.get<Lsn>();
         topic.end = reader.get<Lsn>();
+        topic.stamp = get_stamp(topic.end);
         topic.name = reader.get_text();
         if (!check_topic_name(topic.name) || topic.deleted_at < previous || topics_.size() > kCountMax) return false;
     }

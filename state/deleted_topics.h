@@ -10,6 +10,7 @@
 
 #include "base/pattern.h"
 #include "base/topic.h"
+#include "state/loss_stamps.h"
 
 namespace raftd::state {
 
@@ -18,6 +19,8 @@ struct DeletedTopic {
     std::string name;
     Lsn begin{}, end{};  // all of its records are within [begin, end)
     Index deleted_at{};
+    Lsn stamp{};  // of the loss; DeletedTopics::add() raises it to `end`
+    Loss loss() const { return {end, stamp}; }
 };
 
 /// Keeps the last kCountMax deletions. Each earlier one is part of a summary, which stands for all names with a prefix.
@@ -27,19 +30,20 @@ public:
     static constexpr size_t kCountMax = 2048;  // two of the largest commands
     static constexpr size_t kSummariesMax = 128;
 
-    /// The LSNs in [next, stop) that a reader has yet to receive, and the last entry whose deletions it disregards.
+    /// The LSNs in [next, stop) that a reader has yet to receive, the last entry whose deletions it disregards, and the
+    /// last stamp that it has accepted.
     struct Reader {
         Lsn next{}, stop{};
         Index as_of{};
+        Lsn accepted_loss{};
     };
 
     /// Records a deletion, which must not precede the ones that were recorded before. Returns the approximate number
     /// of names that were compared.
     size_t add(DeletedTopic topic);
-    /// Returns the LSN after the last record that `reader` of `pattern` has lost through deletions, or 0 if it has lost
-    /// none. A summary counts as a topic of every pattern that it overlaps. Takes time for each deletion after
-    /// Reader::as_of.
-    Lsn find_loss_end(const Pattern& pattern, const Reader& reader) const;
+    /// Returns what `reader` of `pattern` has lost through deletions, which is all zeros unless the reader must fail. A
+    /// summary counts as a topic of every pattern that it overlaps. Takes time for each deletion after Reader::as_of.
+    Loss find_loss(const Pattern& pattern, const Reader& reader) const;
 
     /// Returns the entry of the latest deletion, or 0 if there is none.
     Index last_index() const { return topics_.empty() ? Index{} : topics_.back().deleted_at; }
@@ -56,7 +60,7 @@ private:
     static constexpr uint64_t kTopicBytes = sizeof(DeletedTopic) + kTopicNameBytesMax + 17;
     struct Summary {
         Index deleted_at{};  // the latest of the deletions
-        Lsn end{};           // the LSN after the last of their records
+        Loss loss{};
     };
     void summarize(const std::string& prefix, Summary summary);
     std::string find_longest_common_prefix() const;

@@ -25,7 +25,8 @@ bool RetentionState::is_affected_by(const pb::Request& request) const {
 }
 
 RetentionResult RetentionState::apply(const EntryHeader& header, const pb::Command& command,
-                                      const ArchiveBounds& archives, const LogPoint& end, const TopicTable& topics) {
+                                      const ArchiveBounds& archives, const LogPoint& end, const TopicTable& topics,
+                                      uint32_t feature_level) {
     const pb::Request& request = command.request();
     const uint64_t bytes_total = archives.bytes_total();
 
@@ -47,7 +48,9 @@ RetentionResult RetentionState::apply(const EntryHeader& header, const pb::Comma
         change_policy(request.change_retention());
         policy_changed_by_ = change_id_of(header, command);
     } else if (request.has_change_cursor()) {
-        effects.rejection = cursors_.apply_change(header, command, topics, {trim_point_, gapless_lsn()});
+        const Lsn accepted_loss_max = feature_level >= kLossStampsLevel ? loss_stamps_.latest() : Lsn{header.lsn_first};
+        const CursorBounds bounds{trim_point_, gapless_lsn(), accepted_loss_max};
+        effects.rejection = cursors_.apply_change(header, command, topics, bounds);
     } else if (request.has_commit_offsets()) {
         effects.rejection = cursors_.apply_commit(header, command, topics);
     } else if (request.has_put_checkpoint()) {
@@ -70,7 +73,7 @@ uint64_t RetentionState::delete_topics(std::span<const TopicId> ids, std::vector
 
     const uint64_t loss_work = cursors_.record_losses(with_records);
     for (TopicId id : ids) cursors_.remove_all_of(id);
-    return comparisons / kComparisonsPerWork + loss_work;
+    return comparisons / kComparisonsPerWork + loss_work + loss_stamps_.remove(ids);
 }
 
 bool RetentionState::is_hold_exceeded(const Cursor& cursor, const ArchiveBounds& archives) const {
@@ -233,10 +236,12 @@ void RetentionState::cut_off(Index last) {
     cursors_.clear();
     checkpoints_.cut_off(last);
     deleted_topics_ = {};
+    loss_stamps_.cut_off(last);
 }
 
 uint64_t RetentionState::memory_bytes() const {
-    return cursors_.memory_bytes() + checkpoints_.memory_bytes() + deleted_topics_.memory_bytes();
+    return cursors_.memory_bytes() + checkpoints_.memory_bytes() + deleted_topics_.memory_bytes() +
+           loss_stamps_.memory_bytes();
 }
 
 uint64_t RetentionState::memory_bytes_max(const RetentionLimits& limits) {
@@ -252,13 +257,14 @@ void RetentionState::encode_into(StoreBatch& content) const {
         {raw(trim_point_), policy_.bytes, policy_.age_ms, policy_.records, policy_changed_by_, cursors_.removed_by(),
          raw(advanced_to_.first), raw(advanced_to_.lsn), advanced_to_.number});
     checkpoints_.encode_into(content);
+    loss_stamps_.encode_into(content);
     if (std::string deleted = deleted_topics_.encode(); !deleted.empty())
         content.keys[std::string(kDeletedTopicsKey)] = std::move(deleted);
 }
 
 bool RetentionState::owns_key(std::string_view key) {
     return key == kRetentionKey || key == kDeletedTopicsKey || CursorTable::owns_key(key) ||
-           key == kCheckpointNameKey || parse_state_key(key, kCheckpointKeys);
+           key == kCheckpointNameKey || parse_state_key(key, kCheckpointKeys) || LossStamps::owns_key(key);
 }
 
 bool RetentionState::decode_entry(std::string_view key, std::string_view value) {
@@ -274,6 +280,7 @@ bool RetentionState::decode_entry(std::string_view key, std::string_view value) 
     }
 
     if (key == kDeletedTopicsKey) return deleted_topics_.decode(value);
+    if (LossStamps::owns_key(key)) return loss_stamps_.decode_entry(key, value);
     if (key == kCheckpointNameKey) return checkpoints_.decode_name(value);
     if (auto id = parse_state_key(key, kCheckpointKeys)) return checkpoints_.decode(*id, value);
     return cursors_.decode_entry(key, value);

@@ -15,6 +15,7 @@
 #include "state/command.h"
 #include "state/cursor_table.h"
 #include "state/deleted_topics.h"
+#include "state/loss_stamps.h"
 #include "state/topic_table.h"
 #include "state/trim_rules.h"
 
@@ -49,14 +50,16 @@ public:
     /// Applies the next log entry and returns its effect. `command` is empty if the entry is not a command.
     /// `archives`, `end` and `topics` describe the log before the entry.
     RetentionResult apply(const EntryHeader& header, const pb::Command& command, const ArchiveBounds& archives,
-                          const LogPoint& end, const TopicTable& topics);
-    /// Records that one entry has deleted the topics `ids`, and removes their cursors. `with_records` describes those
-    /// of them that had records. Returns the cost in the unit of ApplyResult::work.
+                          const LogPoint& end, const TopicTable& topics, uint32_t feature_level);
+    /// Records that one entry has deleted the sorted `ids`, and removes their cursors. `with_records` describes those
+    /// topics that had records. Returns the cost in the unit of ApplyResult::work.
     uint64_t delete_topics(std::span<const TopicId> ids, std::vector<DeletedTopic> with_records);
 
     const CursorTable& cursors() const { return cursors_; }
     const CheckpointCatalog& checkpoints() const { return checkpoints_; }
     const DeletedTopics& deleted_topics() const { return deleted_topics_; }
+    const LossStamps& loss_stamps() const { return loss_stamps_; }
+    LossStamps& loss_stamps() { return loss_stamps_; }
 
     /// Returns the floor of the records that follow the default. Reads of the entire log start there.
     Lsn trim_point() const { return trim_point_; }
@@ -102,7 +105,7 @@ public:
 
     bool check_invariants() const;
     uint64_t memory_bytes() const;  // estimated
-    /// Returns an upper bound on memory_bytes() under `limits`.
+    /// Returns an upper bound on memory_bytes() under `limits`, without the loss stamps.
     static uint64_t memory_bytes_max(const RetentionLimits& limits);
 
     /// Adds the retention state, except for the cursors, to `content` as keys and values for the state store.
@@ -130,6 +133,7 @@ private:
     CursorTable cursors_;
     CheckpointCatalog checkpoints_;
     DeletedTopics deleted_topics_;
+    LossStamps loss_stamps_;
 };
 
 }  // namespace raftd::state

@@ -1,6 +1,7 @@
 #include "state/state.h"
 
 #include <algorithm>
+#include <utility>
 
 #include "base/check.h"
 #include "base/features.h"
@@ -127,6 +128,7 @@ void State::apply_command(const EntryHeader& header, const pb::Command& command,
     if (request.raise_feature().to() > feature_level_) {
         feature_level_ = request.raise_feature().to();
         effects.feature_level = feature_level_;
+        effects.work += pass_earlier_losses();
     }
     if (request.has_note_clock()) clock_history_.apply(header, point_.timestamp_ms, request.note_clock());
 
@@ -145,8 +147,10 @@ void State::apply_command(const EntryHeader& header, const pb::Command& command,
 }
 
 void State::apply_retention(const EntryHeader& header, const pb::Command& command, ApplyResult& effects) {
-    effects.retention = retention_.apply(header, command, archives_, point_, topics_);
+    const Lsn previous_trim_point = trim_point();
+    effects.retention = retention_.apply(header, command, archives_, point_, topics_, feature_level_);
     const RetentionResult& result = *effects.retention;
+    if (trim_point() != previous_trim_point) effects.work += stamp_log_trim(previous_trim_point);
     if (command.request().has_trim() || command.request().keep().has_advance())
         effects.work += retention_.cursors().of_log().size() * kCursorWork;
 
@@ -202,6 +206,7 @@ void State::apply_topic_retention(const EntryHeader& header, const pb::Command& 
         topic_retention_.note_policy_change(Index{header.index});
     note_topic_retention(header, *effects.topic_retention);
     effects.work += effects.topic_retention->work;
+    effects.work += stamp_losses(std::exchange(effects.topic_retention->raised, {}), effects.topic_retention->died.end);
 }
 
 /// Makes the next plan, and starts a purge if `step` asks for one. A cluster without a plan only purges.
@@ -384,11 +389,7 @@ void State::delete_topics(const EntryHeader& header, const pb::DeleteTopics& par
     for (TopicId id : ids) result.died.extend(live_range_of(topics_.describe(id)->details, trim_point()));
 
     // Readers of patterns must be able to find out that they have missed records of these topics.
-    std::vector<DeletedTopic> with_records;
-    for (TopicId id : ids)
-        if (const NamedTopic topic = *topics_.describe(id); topic.details.end_lsn != Lsn{})
-            with_records.push_back(
-                {std::string(topic.name), topic.details.begin_lsn, topic.details.end_lsn, Index{header.index}});
+    std::vector<DeletedTopic> with_records = stamp_deletion(effects.deleted_topics, Index{header.index});
     effects.work += retention_.delete_topics(effects.deleted_topics, std::move(with_records));
 
     // Remove the topics only now, because the steps above need their details.
@@ -447,7 +448,8 @@ uint64_t State::memory_bytes_max(const StateLimits& limits) {
            TopicTable::memory_bytes_max(limits.topics.topics_max, limits.topics.name_bytes_max) +
            GatewayRegistry::memory_bytes_max() + TopicRetention::memory_bytes_max(limits.topic_retention) +
            CleaningState::memory_bytes_max(limits.topics.topics_max) + ClockHistory::memory_bytes_max() +
-           SettingTexts::memory_bytes_max() + kOwnerInfosMax * kOwnerInfoBytes;
+           LossStamps::memory_bytes_max(limits.topics.topics_max) + SettingTexts::memory_bytes_max() +
+           kOwnerInfosMax * kOwnerInfoBytes;
 }
 
 // Encoding. state/state_loader.cpp does the reverse.
@@ -511,7 +513,9 @@ uint64_t State::encode_step(StateEncoding& encoding) const {
                 store(std::string(kClockHistoryKey), std::move(clocks));
             topic_retention_.marks().encode(store);
             encoding.next_part = Part::cursors;
-            return (topic_retention_.memory_bytes() + retention_.cursors().metadata_bytes()) / kEncodedBytesPerWork;
+            return (topic_retention_.memory_bytes() + retention_.cursors().metadata_bytes() +
+                    retention_.loss_stamps().memory_bytes()) /
+                   kEncodedBytesPerWork;
 
         case Part::cursors:
             encoding.next_cursor = retention_.cursors().encode(content, encoding.next_cursor, kCursorsPerStep);

@@ -198,6 +198,8 @@ public:
     const RetentionState& retention() const { return retention_; }
     /// Returns the retention rules and the topics' policies.
     const TopicRetention& topic_retention() const { return topic_retention_; }
+    /// Returns what `topic` has lost in a log with the given trim point. Takes logarithmic time.
+    Loss loss_of(const NamedTopic& topic, Lsn trim_point) const;
     /// Returns the plan for the members' cleaners and the progress of erasure.
     const CleaningState& cleaning() const { return cleaning_; }
     bool has_plan() const { return cleaning_.plan() != nullptr; }
@@ -251,6 +253,10 @@ private:
     void apply_clean(const EntryHeader& header, const pb::Clean& step, ApplyResult& effects);
     void apply_retention(const EntryHeader& header, const pb::Command& command, ApplyResult& effects);
     void note_topic_retention(const EntryHeader& header, const TopicRetentionResult& result);
+    uint64_t pass_earlier_losses();
+    uint64_t stamp_losses(std::span<const RaisedFloor> floors, Lsn floor_max);
+    uint64_t stamp_log_trim(Lsn previous);
+    std::vector<DeletedTopic> stamp_deletion(std::span<const TopicId> ids, Index at);
     void note_dirty(const EntryHeader& header, Lsn end);
     void note_death(const EntryHeader& header);
     void limit_marks();

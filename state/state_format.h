@@ -27,6 +27,8 @@
 //   w            gateways, consumer groups and tokens: pb::GatewayState
 //   z            DeletedTopics, unless there are none
 //   z/<name>     if the cursor n/<name> has lost records to a deletion: DeletionLoss
+//   L            the latest stamp of a loss, as a u64, unless it is 0 (see state/loss_stamps.h)
+//   L/<id>       the stamps of some topics, starting with topic <id>
 //   h            ClockHistory, unless it is empty
 //   t            first LSN and retention policy: RetentionRecord
 //   n/<name>     cursor: CursorRecord, its owner as a u64 if it has one, and any metadata
@@ -56,6 +58,8 @@ inline constexpr char kProducerKeys = 'p', kResultKeys = 'a', kUsedIdKeys = 'u',
                       kPositionMarkKeys = 'j', kEpochHistoryKeys = 'h';
 inline constexpr std::string_view kRetentionKey = "t", kRulesKey = "v", kCursorPatternPrefix = "x/";
 inline constexpr std::string_view kDeletedTopicsKey = "z", kCursorLossPrefix = "z/";
+inline constexpr std::string_view kLatestLossKey = "L";
+inline constexpr char kLossStampKeys = 'L';
 inline constexpr std::string_view kClockHistoryKey = "h", kCleaningKey = "l", kCheckpointNameKey = "k";
 inline constexpr std::string_view kGatewaysKey = "w";  // holds a pb::GatewayState
 

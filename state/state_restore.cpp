@@ -34,6 +34,7 @@ Result<TopicLosses> State::cut_off(const LaterEntries& later, uint64_t archive_c
     producers_.cut_off(at.index);
     configs_.erase(configs_.upper_bound(at.index), configs_.end());
     point_ = at;
+    pass_earlier_losses();
 
     // The backup is external input, so a contradiction is an error and not a bug.
     if (!texts_.recount(topics_)) return error(Errc::damaged, "the settings of a topic are missing");

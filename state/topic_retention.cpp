@@ -93,6 +93,11 @@ void LsnRange::extend(const LsnRange& other) {
     *this = empty() ? other : LsnRange{std::min(begin, other.begin), std::max(end, other.end)};
 }
 
+void TopicRetentionResult::add_deaths(TopicId topic, const LsnRange& range) {
+    died.extend(range);
+    if (!range.empty()) raised.push_back({topic, range.begin});
+}
+
 TopicPolicy override_policy(TopicPolicy policy, const TopicSettings& settings) {
     using Cleanup = TopicSettings::Cleanup;
 
@@ -338,7 +343,7 @@ void TopicRetention::change_policy(NamedTopic& topic, const NamedRule* rule, Lsn
     result.changed_rules = true;
     result.needs_plan = true;
     // A topic that returns to the default loses its records before the trim point.
-    result.died.extend({live.begin, std::min(live.end, still_live.begin)});
+    result.add_deaths(topic.record.id, {live.begin, std::min(live.end, still_live.begin)});
     if (details.policy.is_compacted()) result.compacted_end = std::max(result.compacted_end, details.end_lsn);
 }
 
@@ -439,7 +444,9 @@ TopicRetentionResult TopicRetention::trim_topic(const pb::TrimTopic& trim, Lsn t
     // A trim that removes a live record leaves all later ones, so the topic starts at `before`. Within a gap, the
     // leader raises the LSN only if a reader could have passed that gap.
     details.has_unknown_start = !was_exact && died.empty();
-    return {.needs_plan = true, .is_expiry = trim.bytes_max() != 0, .died = died};
+    TopicRetentionResult result{.needs_plan = true, .is_expiry = trim.bytes_max() != 0};
+    result.add_deaths(topic->record.id, died);
+    return result;
 }
 
 TopicRetentionResult TopicRetention::expire(uint64_t age_ms, Lsn before, TopicTable& topics) const {
@@ -448,8 +455,9 @@ TopicRetentionResult TopicRetention::expire(uint64_t age_ms, Lsn before, TopicTa
     // Records that are older than `age_ms` have also exceeded every shorter limit. These topics have their own age, so
     // the trim point does not apply to them.
     TopicRetentionResult result{.is_expiry = true};
-    result.work = topics.expire_aged(
-        age_ms, before, [&](TopicDetails& details) { result.died.extend(raise_floor(details, before, {})); });
+    result.work = topics.expire_aged(age_ms, before, [&](TopicId topic, TopicDetails& details) {
+        result.add_deaths(topic, raise_floor(details, before, {}));
+    });
     return result;
 }
 

@@ -7,6 +7,7 @@
 
 #include <functional>
 #include <map>
+#include <vector>
 
 #include "base/pattern.h"
 #include "state/command.h"
@@ -85,6 +86,12 @@ uint64_t estimate_live_bytes(const NamedTopic& topic, Lsn trim_point);
 /// Records in `details` that `batch` was appended to their topic.
 void add_to_details(TopicDetails& details, const EntryHeader& batch, Lsn trim_point);
 
+/// A topic whose floor has risen, and the lowest LSN that its live records could have until then.
+struct RaisedFloor {
+    TopicId topic = kNoTopic;
+    Lsn previous{};
+};
+
 /// The effect of a command on the topics' policies and floors.
 struct TopicRetentionResult {
     bool is_rejected = false;    // the command had no effect, because it is invalid or outdated
@@ -94,6 +101,10 @@ struct TopicRetentionResult {
     LsnRange died{};             // contains the records that died
     Lsn compacted_end{};         // the topics that have become compacted have no record from this LSN on
     uint64_t work = 0;           // see ApplyResult::work
+
+    std::vector<RaisedFloor> raised{};  // State takes these, to stamp the losses
+    /// Records that the floor of `topic` has risen over `range`, unless that is empty.
+    void add_deaths(TopicId topic, const LsnRange& range);
 };
 
 /// The stored counters of TopicRetention.

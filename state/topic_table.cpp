@@ -105,7 +105,8 @@ uint64_t TopicTable::edit(std::string_view prefix, const std::function<void(Name
     });
 }
 
-uint64_t TopicTable::expire_aged(uint64_t age_ms, Lsn before, const std::function<void(TopicDetails&)>& expire) {
+uint64_t TopicTable::expire_aged(uint64_t age_ms, Lsn before,
+                                 const std::function<void(TopicId, TopicDetails&)>& expire) {
     uint64_t cost = 0;
     if (!by_age_) {
         by_age_.emplace();
@@ -119,7 +120,7 @@ uint64_t TopicTable::expire_aged(uint64_t age_ms, Lsn before, const std::functio
         if (before <= group.expired_before) continue;
         group.expired_before = before;
         for (uint32_t row : group.rows)
-            if (!rows_[row].is_removed()) expire(details_[row]);
+            if (!rows_[row].is_removed()) expire(rows_[row].record.id, details_[row]);
         cost += group.rows.size() / 2;
     }
     return cost;

@@ -117,7 +117,7 @@ public:
     /// Calls `expire` for each topic whose age limit is at most `age_ms`, in no particular order. May skip a topic that
     /// an earlier call has covered with the same or a higher `before`, which must not exceed the end of the log.
     /// Returns the cost, as add() does.
-    uint64_t expire_aged(uint64_t age_ms, Lsn before, const std::function<void(TopicDetails&)>& expire);
+    uint64_t expire_aged(uint64_t age_ms, Lsn before, const std::function<void(TopicId, TopicDetails&)>& expire);
     /// Returns the name of the topic, or an empty view if no topic has this ID.
     std::string_view name_of(TopicId id) const;
     /// Returns the number of topics whose names sort before `name`.

@@ -54,7 +54,9 @@ Lsn find_compact_before(const state::State& state, TopicId topic) {
 }
 
 void PatternExtent::add(const state::State& state, const state::NamedTopic& topic, Lsn trim_point) {
-    loss_end = std::max(loss_end, state.topic_retention().find_start(topic, trim_point).loss_end);
+    const state::Loss own = state.loss_of(topic, trim_point);
+    loss_end = std::max(loss_end, own.end);
+    if (own.stamp > accepted_loss) loss.extend(own);
     if (topic.details.has_gaps != 0)
         compact_before = std::max(compact_before, find_compact_before(state, topic.record.id));
 
@@ -66,10 +68,10 @@ void PatternExtent::add(const state::State& state, const state::NamedTopic& topi
     last_index = std::max(last_index, topic.record.last_index);
 }
 
-PatternExtent find_extent(const state::State& state, const Pattern& pattern, Lsn trim_point) {
-    PatternExtent extent{.begin = state.point().lsn_next};
+PatternExtent find_extent(const state::State& state, const Pattern& pattern, Lsn accepted_loss) {
+    PatternExtent extent{.accepted_loss = accepted_loss, .begin = state.point().lsn_next};
     extent.work = state.topics().visit(pattern.literal(), [&](const state::NamedTopic& topic) {
-        if (pattern.covers(topic.name)) extent.add(state, topic, trim_point);
+        if (pattern.covers(topic.name)) extent.add(state, topic, state.trim_point());
     });
     return extent;
 }

@@ -28,7 +28,9 @@ struct TopicRanges {
 
 /// Summarizes the existing topics that match a pattern.
 struct PatternExtent {
-    Lsn loss_end{};        // the maximum state::StartBounds::loss_end
+    Lsn accepted_loss{};   // the last stamp that the reader has accepted; must be set before add()
+    state::Loss loss{};    // of the topics whose stamps exceed `accepted_loss`
+    Lsn loss_end{};        // no topic has lost a record at or after this LSN, whether the reader accepts that or not
     Lsn begin{};           // no live record has a lower LSN; at most the log's next LSN
     Lsn end{};             // no live record has this LSN or a higher one
     Index last_index{};    // no live record is in a later entry
@@ -38,8 +40,8 @@ struct PatternExtent {
     /// Includes `topic`, in a log with the given trim point. `begin` must start as the log's next LSN.
     void add(const state::State& state, const state::NamedTopic& topic, Lsn trim_point);
 };
-/// Visits the topics that match the prefix `pattern`, in a log with the given trim point.
-PatternExtent find_extent(const state::State& state, const Pattern& pattern, Lsn trim_point);
+/// Visits the topics that match the prefix `pattern`, for a reader that has accepted the stamps up to `accepted_loss`.
+PatternExtent find_extent(const state::State& state, const Pattern& pattern, Lsn accepted_loss);
 /// Returns the LSN before which the files may omit the superseded records of `topic`, or 0 if they omit none.
 Lsn find_compact_before(const state::State& state, TopicId topic);
 

@@ -62,10 +62,17 @@ bool CursorLag::is_trimmed(const CursorId& id, const state::Cursor& cursor) cons
     return scan->second.dead >= next && state_.topics().find(scan->second.dead_topic) != nullptr;
 }
 
-/// Returns true if the cursor of a pattern has neither passed nor accepted the latest known loss end of that pattern.
+/// A stamp is at least the end of its loss, so an accepted stamp makes no difference once the cursor has reached it.
+/// The cursors of a pattern therefore usually share their lookups.
+CursorLag::LossKey CursorLag::loss_key_of(const state::Cursor& cursor) {
+    const state::PatternRead& read = cursor.read();
+    return {read.pattern, read.accepted_loss > as_lsn(cursor.position) ? read.accepted_loss : Lsn{}};
+}
+
+/// Returns true if the cursor of a pattern has neither passed nor accepted the latest known loss of that pattern.
 bool CursorLag::is_before_loss_end(const state::Cursor& cursor) const {
-    const auto loss = losses_.find(cursor.read().pattern);
-    return loss != losses_.end() && cursor.would_lose(loss->second.end);
+    const auto loss = losses_.find(loss_key_of(cursor));
+    return loss != losses_.end() && cursor.is_stopped_by(loss->second.unaccepted);
 }
 
 /// Returns true if the position of `sample` is dead, or has no record and may be dead.
@@ -122,16 +129,17 @@ uint64_t CursorLag::lag_of(TopicId topic, const state::Cursor& cursor) const {
 /// Refines lag_of() with what lookups have found.
 uint64_t CursorLag::reported_lag_of(const CursorId& id, const state::Cursor& cursor) const {
     if (is_in_final_gap(id, cursor)) return 0;
-    const auto loss = losses_.find(cursor.read().pattern);
+    const auto loss = losses_.find(loss_key_of(cursor));
     if (loss == losses_.end() || is_trimmed(id, cursor)) return lag_of(id.topic, cursor);
 
     // The lag of a pattern ends at its last record, however far other topics have extended the log.
     Lsn end = state_.point().lsn_next;
     if (loss->second.has_few_topics) {
-        const PatternExtent extent = find_extent(state_, Pattern::parse(loss->first).value(), state_.trim_point());
-        end = std::max(extent.end, cursor.would_lose(extent.loss_end) ? extent.loss_end : Lsn{});
+        const auto& [pattern, accepted_loss] = loss->first;
+        const PatternExtent extent = find_extent(state_, Pattern::parse(pattern).value(), accepted_loss);
+        end = std::max(extent.end, extent.loss.end);
     } else if (context_.now < loss->second.found_at + kLagReadInterval * 2) {
-        end = std::max(loss->second.records_end, is_before_loss_end(cursor) ? loss->second.end : Lsn{});
+        end = std::max(loss->second.records_end, loss->second.unaccepted.end);
     }
     return end - std::min(end, as_lsn(cursor.position));
 }
@@ -192,7 +200,7 @@ void CursorLag::refresh(const CursorId& id, const state::Cursor& cursor) {
     lookup_turn_ = context_.counters.turns;
 
     if (!cursor.read().pattern.empty() && lag_of(id.topic, cursor) != 0) {
-        refresh_loss(cursor.read().pattern);
+        refresh_loss(cursor);
         refresh_scan(id, cursor);
     }
 
@@ -219,13 +227,14 @@ void CursorLag::refresh_final_gap(const CursorId& id, const state::Cursor& curso
     if (may_end_with_gap(id.topic)) refresh(id, cursor);
 }
 
-/// Visits the topics of `pattern`, unless that was done within the last second or this turn has visited too many.
-void CursorLag::refresh_loss(const std::string& pattern) {
+/// Visits the topics of the pattern, unless that was done within the last second or this turn has visited too many.
+void CursorLag::refresh_loss(const state::Cursor& cursor) {
     if (losses_.size() > 2 * state_.retention().cursors().count()) losses_.clear();
-    Loss& loss = losses_[pattern];
+    const LossKey key = loss_key_of(cursor);
+    Loss& loss = losses_[key];
     if (lookups_in_turn_ >= kQueuedLagReadsMax || context_.now < loss.found_at + kLagReadInterval) return;
-    const PatternExtent extent = find_extent(state_, Pattern::parse(pattern).value(), state_.trim_point());
-    loss = {extent.loss_end, extent.end, extent.work < kTopicWorkPerLookup, context_.now};
+    const PatternExtent extent = find_extent(state_, Pattern::parse(key.first).value(), key.second);
+    loss = {extent.loss, extent.end, extent.work < kTopicWorkPerLookup, context_.now};
     lookups_in_turn_ += extent.work / kTopicWorkPerLookup;
 }
 
@@ -247,7 +256,8 @@ void CursorLag::refresh_scan(const CursorId& id, const state::Cursor& cursor) {
     const bool can_resume = scan.is_for(cursor) && scan.begin <= at;
     const Lsn next = can_resume ? std::max(at, scan.clear) : at;
     const state::PatternRead& read = cursor.read();
-    scan = {read.pattern, read.accepted_loss, Lsn{}, at, next, next, losses_.at(read.pattern).end, context_.now};
+    const Lsn end = losses_.at(loss_key_of(cursor)).unaccepted.end;
+    scan = {read.pattern, read.accepted_loss, Lsn{}, at, next, next, end, context_.now};
     ++lookups_in_turn_;
 
     // Only the first part comes from memory, which limits the work of a turn.
@@ -303,7 +313,7 @@ void CursorLag::scan_entries(Scan& scan, ByteView entries) const {
 
         const Lsn live = Lsn{header->lsn_first} + floor_of(header->topic).count_dead(*header);
         // A dead record ends the scan, unless the cursor has accepted the losses of its topic.
-        if (live <= wanted || start_of(header->topic).loss_end <= scan.accepted_loss) continue;
+        if (live <= wanted || state_.loss_of(*topic, state_.trim_point()).stamp <= scan.accepted_loss) continue;
         scan.dead = live - 1;
         scan.dead_topic = header->topic;
         scan.end = scan.next;
@@ -449,7 +459,7 @@ std::optional<Instant> CursorLag::find_doubt(const CursorId& id, const state::Cu
             const auto scan = scans_.find(id);
             return scan != scans_.end() ? scan->second.started_at : kDistantPast;
         }
-        const auto loss = losses_.find(cursor.read().pattern);
+        const auto loss = losses_.find(loss_key_of(cursor));
         return loss != losses_.end() ? loss->second.found_at : kDistantPast;
     }
 

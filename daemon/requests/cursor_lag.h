@@ -59,13 +59,16 @@ private:
         uint64_t round = 0;  // the round of cleaning that the files had finished before the read
         Instant read_at = kDistantPast, requested_at = kDistantPast;
     };
-    /// The latest known PatternExtent::loss_end of a pattern, and the end of its records at that time.
+    /// A pattern, and the last stamp that its reader has accepted.
+    using LossKey = std::pair<std::string, Lsn>;
+    /// The latest known PatternExtent::loss of a pattern, and the end of its records at that time.
     struct Loss {
-        Lsn end{}, records_end{};
+        state::Loss unaccepted{};
+        Lsn records_end{};
         bool has_few_topics = false;  // so few that each response can visit them again
         Instant found_at = kDistantPast;
     };
-    /// The search for a dead record after the cursor of a pattern. PatternExtent::loss_end is only an upper bound, and
+    /// The search for a dead record after the cursor of a pattern. The end of a loss is only an upper bound, and
     /// while the log after the cursor is complete, a reader fails only if it finds such a record.
     struct Scan {
         std::string pattern;
@@ -101,7 +104,8 @@ private:
     uint64_t reported_lag_of(const CursorId& id, const state::Cursor& cursor) const;
     const Sample* find_sample(const CursorId& id, Position at) const;
     bool needs_sample(TopicId topic, const state::Cursor& cursor) const;
-    void refresh_loss(const std::string& pattern);
+    static LossKey loss_key_of(const state::Cursor& cursor);
+    void refresh_loss(const state::Cursor& cursor);
     bool is_before_loss_end(const state::Cursor& cursor) const;
     void refresh_scan(const CursorId& id, const state::Cursor& cursor);
     void read_scan(const CursorId& id, const Scan& scan);
@@ -124,7 +128,7 @@ private:
     LogReader& reader_;
     TopicIndex& topic_index_;
     std::map<CursorId, Sample> samples_;
-    std::map<std::string, Loss> losses_;
+    std::map<LossKey, Loss> losses_;
     std::map<CursorId, Scan> scans_;
     std::deque<CursorId> queue_;  // cursors that are waiting for a read
     Survey survey_;

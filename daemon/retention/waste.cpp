@@ -22,7 +22,7 @@ uint64_t count_file_bytes(std::span<const snapshot::ArchiveInfo> files, const st
 
 /// Returns an LSN that follows the records of all deleted topics.
 Lsn find_deleted_topics_end(const state::State& state) {
-    return state.retention().deleted_topics().find_loss_end(*Pattern::parse("*"), {.stop = state.point().lsn_next});
+    return state.retention().deleted_topics().find_loss(*Pattern::parse("*"), {.stop = state.point().lsn_next}).end;
 }
 
 }  // namespace

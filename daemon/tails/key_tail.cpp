@@ -102,8 +102,7 @@ void KeyTail::finish(uint64_t& budget) {
         countdown_->add(window.back());
 
     // If compaction has passed the end, it may have removed the last record and left an earlier one.
-    update_extent(budget);
-    accepted_loss_ = std::max(accepted_loss_, extent_.loss_end);
+    accept_losses(budget);
     if (to_ == Lsn{} && extent_.compact_before > countdown_->counted.end)
         return start_countdown(std::max(countdown_->stop, state_.point().lsn_next));
 

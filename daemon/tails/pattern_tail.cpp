@@ -121,8 +121,22 @@ void PatternTail::update_extent(uint64_t& budget) {
     const std::pair now(shared_.floors_changed(), shared_.trim_point());
     if (extent_version_ == now) return;
     extent_version_ = now;
-    extent_ = {.begin = state_.point().lsn_next};
+    extent_ = {.accepted_loss = accepted_loss_, .begin = state_.point().lsn_next};
     visit_topics(budget, [&](const state::NamedTopic& topic) { extent_.add(state_, topic, now.second); });
+}
+
+void PatternTail::accept_losses(uint64_t& budget) {
+    update_extent(budget);
+    accepted_loss_ = std::max(accepted_loss_, extent_.loss.stamp);
+    clipped_end_ = std::max(clipped_end_, extent_.loss_end);
+}
+
+/// Returns true if the files lack unread records because of trims that this member has yet to apply again after a
+/// restart, and only the stamps of those trims can tell whether the client has accepted them.
+bool PatternTail::lacks_stamps() const {
+    const Lsn trim_point = shared_.trim_point();
+    const bool is_unapplied = trim_point > std::max(state_.trim_point(), next_lsn_);
+    return is_unapplied && !is_start_open_ && accepted_loss_ > next_lsn_;
 }
 
 /// Moves the end of the tail to the end of the log if compaction has passed it, unless the client has set the end. The
@@ -137,11 +151,11 @@ void PatternTail::extend_past_compaction(uint64_t& budget) {
 }
 
 bool PatternTail::check_deletions() {
-    const Lsn next = std::max(next_lsn_, accepted_loss_);
-    const Lsn loss_end = state_.retention().deleted_topics().find_loss_end(pattern_, {next, stop_, deletions_checked_});
+    const state::DeletedTopics::Reader reader{next_lsn_, stop_, deletions_checked_, accepted_loss_};
+    const Lsn stamp = state_.retention().deleted_topics().find_loss(pattern_, reader).stamp;
     deletions_checked_ = std::max(deletions_checked_, state_.applied());
-    if (loss_end != Lsn{}) end_at(TailCode::trimmed, loss_end);
-    return loss_end == Lsn{};
+    if (stamp != Lsn{}) end_at(TailCode::trimmed, stamp);
+    return stamp == Lsn{};
 }
 
 /// Returns true if the tail may skip the entries that files omit after its position. Otherwise ends the tail.
@@ -149,21 +163,18 @@ bool PatternTail::check_losses(uint64_t& budget) {
     if (is_finished()) return true;
 
     // A tail that has not found its first record yet has missed nothing, so it accepts all losses so far.
-    if (is_start_open_) {
-        update_extent(budget);
-        accepted_loss_ = std::max(accepted_loss_, extent_.loss_end);
-    }
+    if (is_start_open_) accept_losses(budget);
 
     extend_past_compaction(budget);
     if (!check_deletions()) return false;
 
     // Before the gapless point, the files may omit dead records, so only the loss ends can reveal a loss. From there
     // on, add_batch() sees every dead record.
-    if (shared_.is_lagging_at(next_lsn_)) {
+    if (shared_.is_lagging_at(next_lsn_) || lacks_stamps()) {
         end(TailCode::lagging);
     } else if (next_lsn_ < shared_.gapless_lsn() || !sees_dead_records_) {
         update_extent(budget);
-        if (has_unaccepted_loss()) end_at(TailCode::trimmed, extent_.loss_end);
+        if (has_unaccepted_loss()) end_at(TailCode::trimmed, extent_.loss.stamp);
     }
     return !is_done_;
 }
@@ -333,12 +344,12 @@ bool PatternTail::add_batch(const EntryHeader& header, uint64_t previous_chain, 
     // delivered.
     const Lsn trim_point = shared_.trim_point();
     const Lsn live = std::max(wanted, first + state::floor_of(*topic, trim_point).count_dead(header));
-    if (live > wanted && state_.topic_retention().find_start(*topic, trim_point).loss_end > accepted_loss_) {
+    if (live > wanted && state_.loss_of(*topic, trim_point).stamp > accepted_loss_) {
         send(frame);
         frame.batches.clear();
         uint64_t no_budget = 0;
         update_extent(no_budget);
-        end_at(TailCode::trimmed, extent_.loss_end);
+        end_at(TailCode::trimmed, extent_.loss.stamp);
         return false;
     }
     if (live >= stop) return true;
@@ -371,7 +382,7 @@ void PatternTail::send(const Frame& frame) {
 
     // Tell a client that did not name an LSN if records may have been lost after its requested start.
     const bool has_start = time_ms_ == 0 && !is_counting_;
-    const bool is_clipped = has_start && from_ != TailFrom::lsn && accepted_loss_ > start_min_;
+    const bool is_clipped = has_start && from_ != TailFrom::lsn && clipped_end_ > start_min_;
     const uint32_t flags = (was_caught_up_ ? proto::kTailCaughtUp : 0) | (is_clipped ? proto::kTailClipped : 0);
 
     ByteWriter names;

@@ -20,7 +20,7 @@ namespace raftd::daemon {
 /// - The tail uses the index only after it has reached its start time.
 class PatternTail : public FilteredTail {
 public:
-    /// The loss of records before `accepted_loss` is not an error. `as_of` is the entry at which the client's read
+    /// A loss whose stamp is at most `accepted_loss` is not an error. `as_of` is the entry at which the client's read
     /// began, or 0 if it begins with this tail.
     PatternTail(TailContext& shared, const TailRequest& request, Pattern pattern, Lsn accepted_loss, Index as_of);
 
@@ -57,6 +57,8 @@ protected:
     void visit_topics(uint64_t& budget, const std::function<void(const state::NamedTopic&)>& visitor) const;
     /// Brings extent_ up to date. Visits the topics only if a floor may have changed.
     void update_extent(uint64_t& budget);
+    /// Accepts all losses of the topics so far, and brings extent_ up to date.
+    void accept_losses(uint64_t& budget);
     /// Starts again with the records in `lsns`, and accepts all losses until the first of them is sent.
     void restart(const state::LsnRange& lsns);
     /// Prepares for a scan after `next_lsn_` has moved ahead of `next_`.
@@ -86,7 +88,8 @@ protected:
 
 private:
     void extend_past_compaction(uint64_t& budget);
-    bool has_unaccepted_loss() const { return extent_.loss_end > std::max(next_lsn_, accepted_loss_); }
+    bool has_unaccepted_loss() const { return extent_.loss.stops_reader(next_lsn_, accepted_loss_); }
+    bool lacks_stamps() const;
     bool check_losses(uint64_t& budget);
     void skip_to_extent(uint64_t& budget);
     void advance(const LogPoint& point);
@@ -106,6 +109,7 @@ private:
     }
 
     bool is_start_open_ = false;  // The tail starts at the first suitable record, and accepts all losses until then.
+    Lsn clipped_end_{};           // The losses that the tail has accepted by itself end before this LSN.
     bool is_in_extent_ = false;   // skip_to_extent() has been called.
     bool is_located_ = false;     // Files have been searched for the start.
 

@@ -36,7 +36,7 @@ const Parameter kReadKey{"record_key", ParamType::bytes,
                          "with `topic`, read only the records with this [key](#reading-by-key), by LSN"};
 const Parameter kCursorTopic{"topic", ParamType::pattern, "the topic or the pattern to which the cursor belongs"};
 const Parameter kAcceptedLoss{"accepted_loss", ParamType::lsn_or_zero,
-                              "with a [pattern](#patterns), accept that records before this LSN were trimmed"};
+                              "with a [pattern](#patterns), accept the losses that were reported with this number"};
 const Parameter kAsOf{"as_of", ParamType::number_or_zero,
                       "with a [pattern](#patterns), the value from the cursor or the previous page; detects topics "
                       "that were deleted since"};

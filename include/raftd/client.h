@@ -281,7 +281,8 @@ struct TailOptions {
     /// From::last() accepts only 0. A tail that starts at an LSN fails with Reason::trimmed if a matching topic may
     /// have lost records at or after that LSN. The other starts accept earlier losses.
     Scope topic = {};
-    /// For a pattern, the loss of records before this LSN is not an error. See Tail::accepted_loss().
+    /// For a pattern, a value of Tail::accepted_loss() or Cursor::accepted_loss. The losses that had happened when that
+    /// value was reported are not an error.
     Lsn accepted_loss{};
     /// For a pattern, the Tail::as_of() or Cursor::as_of of the read that this tail continues. The tail fails with
     /// Reason::trimmed if a matching topic is deleted after that read began, or by default after this tail began, and
@@ -441,7 +442,7 @@ struct CursorOptions {
     bool must_not_exist = false;
     /// The topic or the pattern to which the cursor belongs, if any. Such a cursor cannot have a hold.
     Scope topic = {};
-    /// For a pattern, the cursor's consumer accepts the loss of records before this LSN. See Tail::accepted_loss().
+    /// For a pattern, the cursor's consumer accepts the losses that this value of Tail::accepted_loss() includes.
     Lsn accepted_loss{};
     /// For a pattern, the cursor's consumer disregards the topics that were deleted before the read with this
     /// Tail::as_of() began.

@@ -38,6 +38,8 @@ void PatternReader::read_all(uint32_t member) {
 
 void PatternReader::fire(uint32_t, uint64_t) {
     kernel_.schedule_in(kPatternPoll, actor_, 0, 0);
+    if (!stamped_since_ && model_.replayed().feature_level() >= state::kLossStampsLevel)
+        stamped_since_ = model_.committed();
     if (phase_ == Phase::read) return poll();
     if (has_read_all()) return;
 
@@ -80,6 +82,10 @@ void PatternReader::open_random_tail() {
     if (start == 2 && topic != kNoTopic)
         options.from = From::unix_ms(oracle_.topics().at(topic).times_ms[position - Position{1}] + random_.below(2));
     if (start == 3) options.accepted_loss = Lsn{random_.below(raw(now.lsn_end) + 1)};
+    // A reader that has accepted the losses some time ago, and comes back.
+    if (start >= 6 && !accepted_at_.empty())
+        options.accepted_loss =
+            std::next(accepted_at_.begin(), std::ptrdiff_t(random_.below(accepted_at_.size())))->first;
 
     if (start != 1 && random_.chance(0.8)) options.to = as_position(lsn + random_.below(kPatternLsnsMax));
     options.follow = random_.chance(0.3);
@@ -140,6 +146,9 @@ Index PatternReader::find_applied() const {
 void PatternReader::poll() {
     client::TailStream& tail = client_.session().tail(tail_);
     if (!tail_since_ && tail.as_of() != Index{}) tail_since_ = oracle_.commit_mark().index;
+
+    if (!options_.from.number()) note_acceptance(tail.accepted_loss());
+    if (tail.failure() && tail.failure()->reason == Reason::trimmed) note_acceptance(as_lsn(tail.nearest_position()));
 
     std::array<client::StreamRecord, 64> records;
     while (const size_t count = tail.next(records))
@@ -211,18 +220,30 @@ void PatternReader::pass(const client::TailStream& tail, Lsn end) {
         // Any other live record must be returned. Any other dead record is a loss, which the tail must report unless
         // the reader has accepted it.
         if (is_live) require(false, "skipped " + model_.describe(next_));
-        if (next_ >= accepted_loss)
-            require(false, fmt::format("did not report the loss of {}, but accepts only losses before LSN {}",
+        if (!has_accepted_next(accepted_loss))
+            require(false, fmt::format("did not report the loss of {}, which its accepted loss {} does not include",
                                        model_.describe(next_), accepted_loss));
     }
+}
+
+void PatternReader::note_acceptance(Lsn accepted_loss) { accepted_at_.try_emplace(accepted_loss, model_.committed()); }
+
+/// Returns true if `accepted_loss` includes the dead record at next_. A number that no member has reported, and any
+/// number below the feature level with stamps, includes all earlier LSNs.
+bool PatternReader::has_accepted_next(Lsn accepted_loss) const {
+    if (next_ >= accepted_loss) return false;
+    const auto accepted = accepted_at_.find(accepted_loss);
+    if (!stamped_since_ || accepted == accepted_at_.end()) return true;
+    return model_.is_dead(next_, std::max(accepted->second, *stamped_since_));
 }
 
 /// Returns true if the record at next_ does not concern the tail, because its `topic` was deleted early enough.
 bool PatternReader::may_omit_deleted(const TopicChecker::Topic& topic) const {
     if (topic.deleted_at == Index{}) return false;
     if (tail_since_ && topic.deleted_at > *tail_since_) return false;
-    // A delayed request may have moved the cursor as far as stored_upto_ at the time of the deletion.
-    return !has_resumed_ || topic.deleted_at <= *cursor_since_ || next_ < stored_upto_;
+    if (!has_resumed_ || topic.deleted_at <= *cursor_since_) return true;
+    // A delayed request may have taken the cursor back, after it had passed or accepted the deletion.
+    return next_ < stored_upto_ || has_accepted_next(stored_loss_max_);
 }
 
 /// Returns true if a member may report that the tail has lost records of the topic. Without the marks, a member knows
@@ -231,7 +252,9 @@ bool PatternReader::may_have_lost(const client::TailStream& tail, TopicId id) co
     const TopicChecker::Topic& topic = oracle_.topics().at(id);
     if (!matches(topic.name) || topic.lsns.empty() || !topic.exists_at(visible_.index)) return false;
 
-    const Lsn unread = std::max(next_, options_.accepted_loss);
+    // With stamps, a loss before the accepted LSN may be a later one.
+    const bool has_stamps = model_.replayed().feature_level() >= state::kLossStampsLevel;
+    const Lsn unread = has_stamps ? next_ : std::max(next_, options_.accepted_loss);
     if (topic.deleted_at > tail.as_of()) return topic.lsns.back() >= unread;
     const Position first = model_.first_position(id, model_.committed());
     if (topic.position_at(unread) < first) return true;
@@ -252,6 +275,7 @@ void PatternReader::check_end(const client::TailStream& tail) {
         require(std::ranges::any_of(oracle_.topics().all(), has_loss),
                 fmt::format("failed with `{}`, although no matching topic has lost a record from there on",
                             failure->message));
+        require(as_lsn(tail.nearest_position()) > options_.accepted_loss, "reported a loss that it had accepted");
         coverage_.hit(CoveragePoint::pattern_trimmed);
     } else {
         require(failure->code != Errc::bad_input && (failure->code != Errc::damaged || expects_corruption_),
@@ -269,7 +293,8 @@ void PatternReader::store_cursor(const client::TailStream& tail) {
     change.set_accepted_loss(raw(is_trimmed ? as_lsn(tail.nearest_position()) : options_.accepted_loss));
 
     stored_.emplace(change.lsn(), change.accepted_loss());
-    stored_upto_ = std::max({stored_upto_, next_, Lsn{change.accepted_loss()}});
+    stored_upto_ = std::max(stored_upto_, next_);
+    stored_loss_max_ = std::max(stored_loss_max_, Lsn{change.accepted_loss()});
 
     client_.session().close_tail(tail_);
     client_.send(request);

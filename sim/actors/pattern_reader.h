@@ -1,6 +1,8 @@
 // A simulated client process that reads patterns, with and without a cursor.
 #pragma once
 
+#include <map>
+
 #include "sim/actors/cluster.h"
 #include "sim/actors/control_client.h"
 #include "sim/checks/client_oracle.h"
@@ -9,7 +11,8 @@ namespace raftd::sim {
 
 /// Runs one tail of a pattern at a time. Throws Violation if a tail leaves log order, returns a dead record, fails
 /// without a loss, or passes a record whose loss the tail has not accepted, unless the record's topic was deleted
-/// before the tail began and before its cursor existed.
+/// before the tail began and before its cursor existed. From feature level 7 on, an accepted loss must have happened
+/// before the reader was told the number with which it accepts that loss.
 class PatternReader : public SimActor {
 public:
     /// Starts reading from random positions and members. Requires a cluster with a RetentionChecker. If
@@ -38,6 +41,8 @@ private:
     void poll();
     void check_record(const client::TailStream& tail, const client::StreamRecord& record);
     void pass(const client::TailStream& tail, Lsn end);
+    void note_acceptance(Lsn accepted_loss);
+    bool has_accepted_next(Lsn accepted_loss) const;
     bool may_omit_deleted(const TopicChecker::Topic& topic) const;
     Index find_applied() const;
     bool may_have_lost(const client::TailStream& tail, TopicId id) const;
@@ -54,7 +59,10 @@ private:
     const bool expects_corruption_;
     const std::string cursor_name_, cursor_pattern_;
     std::set<std::pair<uint64_t, uint64_t>> stored_;  // the LSNs and accepted losses that were sent for the cursor
-    Lsn stored_upto_{};                               // the highest number in `stored_`
+    Lsn stored_upto_{}, stored_loss_max_{};           // the highest numbers in `stored_`
+    /// For each accepted loss that a member has reported, an entry by which the reader first knew that number.
+    std::map<Lsn, Index> accepted_at_;
+    std::optional<Index> stamped_since_;  // an entry by which the cluster had begun to stamp losses
     /// Entries by which the cursor is known to have existed, and the tail to have begun.
     std::optional<Index> cursor_since_, tail_since_;
     bool has_resumed_ = false;  // the tail started at the stored cursor

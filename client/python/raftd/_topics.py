@@ -11,7 +11,7 @@ _REMEMBERED_MAX = 100_000  # A cluster has at most this many topics at a time.
 
 @dataclasses.dataclass(frozen=True)
 class Pattern:
-    """A pattern whose reader accepts that records before the LSN `accepted_loss` are lost, and disregards the topics
+    """A pattern whose reader accepts the losses that were reported with `accepted_loss`, and disregards the topics
     that were deleted up to the entry `as_of`.
 
     A read of one `key` counts in LSNs and reports losses in the same way, so it is a Pattern even if `name` is that of

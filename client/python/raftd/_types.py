@@ -236,7 +236,7 @@ class Cursor:
         is_trimmed: Whether unread records were trimmed or deleted.
         topic: The name of the cursor's topic, or its pattern, or None if the cursor belongs to the entire log.
         position: The position of the next record to process, or None unless the cursor belongs to a topic.
-        accepted_loss: For the cursor of a pattern, the LSN before which its consumer accepts trimmed records.
+        accepted_loss: For the cursor of a pattern, the number with which its consumer has accepted earlier losses.
         as_of: For the cursor of a pattern, the value with which a read detects deletions that have overtaken it.
     """
 

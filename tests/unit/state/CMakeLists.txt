@@ -8,6 +8,7 @@ raftd_add_unit_tests(state core
         producer_epochs_test.cpp
         retention_bounds_test.cpp
         retention_state_test.cpp
+        loss_stamps_test.cpp
         rule_state_test.cpp
         state_load_test.cpp
         state_test.cpp

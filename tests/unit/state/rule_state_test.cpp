@@ -99,7 +99,7 @@ TEST(DeletedTopics, ForgottenDeletionsMatchThePatternsThatOverlapTheirPrefix) {
     EXPECT_FALSE(state::DeletedTopics().decode(original.encode() + "x"));
     ASSERT_TRUE(deleted.decode(original.encode()));
     const auto find = [&](const char* pattern, uint64_t next, uint64_t as_of) {
-        return raw(deleted.find_loss_end(*Pattern::parse(pattern), {Lsn{next}, Lsn{10}, Index{as_of}}));
+        return raw(deleted.find_loss(*Pattern::parse(pattern), {Lsn{next}, Lsn{10}, Index{as_of}}).end);
     };
     EXPECT_EQ(find("ab*", 2, 1), 3u);
     EXPECT_EQ(find("ab*", 3, 1), 0u);
@@ -117,7 +117,7 @@ TEST(DeletedTopics, TheDeletionsOfOneTeamNeitherHideNorInventALossOfAnother) {
         ASSERT_LE(deleted.memory_bytes(), state::DeletedTopics::memory_bytes_max());
     }
     const auto find = [&](const char* pattern) {
-        return raw(deleted.find_loss_end(*Pattern::parse(pattern), {Lsn{1}, Lsn{2}, Index{}}));
+        return raw(deleted.find_loss(*Pattern::parse(pattern), {Lsn{1}, Lsn{2}, Index{}}).end);
     };
     EXPECT_EQ(find("team.bank.*"), 2u);
     EXPECT_EQ(find("team.audit.*"), 0u);

@@ -173,7 +173,7 @@ TEST(TopicTable, ExpiryVisitsOnlyTheAgesThatHaveNotReachedItsLsn) {
     }
     const auto count_visits = [&](uint64_t age_ms, uint64_t before) {
         int visits = 0;
-        table.expire_aged(age_ms, Lsn{before}, [&](state::TopicDetails&) { ++visits; });
+        table.expire_aged(age_ms, Lsn{before}, [&](TopicId, state::TopicDetails&) { ++visits; });
         return visits;
     };
     EXPECT_EQ(count_visits(4, 20), 40);

@@ -431,6 +431,32 @@ TEST_F(KeptTails, PatternIsStrictUnlessTheLossIsAccepted) {
     EXPECT_EQ(collect_lsns(open_pattern("*", {Start::lsn, 1})), ended(audit(1, 160, 161)));
 }
 
+// Before the gapless point, only the state tells what was lost.
+TEST_F(KeptTails, PatternAndItsCursorReportALaterLossOfOlderRecords) {
+    fill();
+    trim_topic(b, 5);  // LSN 25
+    trim(110);
+    wait_for_files();
+    const auto find_loss = [&](uint64_t lsn, uint64_t accepted_loss) {
+        const TailResult result = read_audit({Start::lsn, lsn}, accepted_loss);
+        const bool is_lost = result.code == Code::trimmed;
+        rpc(fmt::format("change_cursor {{ name: 'p' lsn: {} pattern: 'audit/*' accepted_loss: {} }}", lsn,
+                        accepted_loss));
+        harness.run_for(seconds(2));
+        EXPECT_EQ(rpc("cursors {}").retained().cursors().at(0).is_trimmed(), is_lost) << lsn << " " << accepted_loss;
+        return is_lost ? result.value : 0;
+    };
+    const uint64_t first = find_loss(1, 0);
+    EXPECT_EQ(first, 21u);
+    EXPECT_EQ(find_loss(1, first), 0u);
+
+    trim_topic(a, 3);
+    const uint64_t second = find_loss(1, first);
+    EXPECT_GT(second, first);
+    EXPECT_EQ(find_loss(3, first), 0u) << "the reader has passed the later loss, and has accepted the earlier one";
+    EXPECT_EQ(find_loss(1, second), 0u);
+}
+
 TEST_F(KeptTails, PatternFollowsNewTopicsAndReportsProgress) {
     const uint32_t stream = open_pattern("new/*", {Start::lsn, 1, 0, proto::kTailFollow});
     add_rounds(10);
