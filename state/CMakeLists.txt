@@ -18,6 +18,7 @@ raftd_add_library(raftd_state PCH raftd_fmt_pch
         producer_registry.cpp
         retention.cpp
         setting_texts.cpp
+        size_marks.cpp
         state.cpp
         state_format.cpp
         state_loader.cpp

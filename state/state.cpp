@@ -105,6 +105,7 @@ void State::add_topic_batch(const EntryHeader& batch, ApplyResult& effects) {
 
     // The marks need the details as they were before the batch.
     TopicDetails& details = *topics_.find_details(batch.topic);
+    if (feature_level_ >= kSizeMarksLevel) topic_retention_.mark_size(details, batch, trim_point());
     if (feature_level_ >= kPositionMarksLevel) topic_retention_.mark_batch(details, batch, trim_point());
     add_to_details(details, batch, trim_point());
 
@@ -396,6 +397,7 @@ void State::delete_topics(const EntryHeader& header, const pb::DeleteTopics& par
     for (TopicId id : ids) texts_.release(topics_.find_details(id)->texts);
     effects.work += topics_.remove(effects.deleted_topics);
     for (TopicId id : ids) topic_retention_.marks().remove(id);
+    for (TopicId id : ids) topic_retention_.sizes().remove(id);
 }
 
 void State::apply_membership(const EntryHeader& header, ByteView body) {
@@ -512,6 +514,8 @@ uint64_t State::encode_step(StateEncoding& encoding) const {
             if (std::string clocks = clock_history_.encode(); !clocks.empty())
                 store(std::string(kClockHistoryKey), std::move(clocks));
             topic_retention_.marks().encode(store);
+            if (std::string sizes = topic_retention_.sizes().encode(); !sizes.empty())
+                store(std::string(kSizeMarksKey), std::move(sizes));
             encoding.next_part = Part::cursors;
             return (topic_retention_.memory_bytes() + retention_.cursors().metadata_bytes() +
                     retention_.loss_stamps().memory_bytes()) /

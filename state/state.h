@@ -220,6 +220,10 @@ public:
     Index first_needed_index() const { return has_plan() ? cleaning_.record().origin : gapless_index(); }
     /// Calls `visitor` for kNoTopic and then for each topic in order of ID, unless all its records are certainly dead.
     void visit_floors(const std::function<void(const TopicFloor&, const TopicPolicy&)>& visitor) const;
+    /// Returns the size of `topic`. See TopicRetention::estimate_live_bytes().
+    uint64_t estimate_live_bytes(const NamedTopic& topic) const {
+        return topic_retention_.estimate_live_bytes(topic, trim_point());
+    }
     /// Returns the floors that visit_floors() visits.
     Floors collect_floors() const;
     /// Returns the highest LSN to which the log can be trimmed, and the cursor that sets this limit, if any.

@@ -12,6 +12,7 @@
 //   o/<id>       a block of topics, starting with topic <id> (see state/topic_table.h)
 //   r/<id>       TopicDetails of the topics in o/<id>; absent if all are 0
 //   j/<id>       the marks of some topics, starting with topic <id> (see state/position_marks.h)
+//   j            SizeMarks, unless there are none
 //   s/<id>       a set of settings that topics have (see state/setting_texts.h)
 //   v            retention rules (see state/topic_retention.h)
 //   l            CleaningRecord, followed by the PlanHeader if there is a plan (see state/cleaning.h)
@@ -61,6 +62,7 @@ inline constexpr std::string_view kDeletedTopicsKey = "z", kCursorLossPrefix = "
 inline constexpr std::string_view kLatestLossKey = "L";
 inline constexpr char kLossStampKeys = 'L';
 inline constexpr std::string_view kClockHistoryKey = "h", kCleaningKey = "l", kCheckpointNameKey = "k";
+inline constexpr std::string_view kSizeMarksKey = "j";
 inline constexpr std::string_view kGatewaysKey = "w";  // holds a pb::GatewayState
 
 /// The costs of encoding, in the unit of ApplyResult::work.

@@ -118,6 +118,7 @@ private:
         if (auto first = parse_state_key(key, kTopicDetailKeys)) return topics_.decode_details(TopicId{*first}, value);
         if (auto first = parse_state_key(key, kPositionMarkKeys))
             return topic_retention_.marks().decode_block(TopicId{*first}, value);
+        if (key == kSizeMarksKey) return topic_retention_.sizes().decode(value);
         if (auto id = parse_state_key(key, kSettingTextKeys)) return texts_.decode(*id, value);
         if (key == kRulesKey) return topic_retention_.decode(value);
         // The plan spans several keys, so finish() decodes it as a whole.

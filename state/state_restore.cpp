@@ -30,6 +30,7 @@ Result<TopicLosses> State::cut_off(const LaterEntries& later, uint64_t archive_c
     topics.add(restored);
     topics_ = std::move(topics);  // invalidates the names in `restored`
     topic_retention_.marks().cut_off(topics_);
+    topic_retention_.sizes().cut_off(topics_);
     retention_.cut_off(at.index);
     producers_.cut_off(at.index);
     configs_.erase(configs_.upper_bound(at.index), configs_.end());

@@ -182,19 +182,6 @@ bool has_earlier_records(const TopicTable& topics, Lsn trim_point) {
     return has_any;
 }
 
-uint64_t estimate_live_bytes(const NamedTopic& topic, Lsn trim_point) {
-    const TopicDetails& details = topic.details;
-    const LsnRange live = live_range_of(details, trim_point);
-    if (live.empty()) return 0;
-
-    // Each of the two floors gives a share of the appended bytes that may be live. The smaller share counts.
-    const auto share = [](uint64_t part, uint64_t all) { return static_cast<double>(part) / static_cast<double>(all); };
-    const Position next = topic.record.next_position;
-    const double by_position = share(next - floor_of(topic, trim_point).position, next - Position{1});
-    const double by_lsn = share(live.end - live.begin, details.end_lsn - details.begin_lsn);
-    return static_cast<uint64_t>(std::min(by_position, by_lsn) * static_cast<double>(details.bytes));
-}
-
 void add_to_details(TopicDetails& details, const EntryHeader& batch, Lsn trim_point) {
     // A topic without live records starts anew at this batch. A floor that later rises toward the batch is then not
     // mistaken for a loss of records.
@@ -282,6 +269,22 @@ StartBounds TopicRetention::find_start(const NamedTopic& topic, Lsn trim_point) 
     return start;
 }
 
+uint64_t TopicRetention::estimate_live_bytes(const NamedTopic& topic, Lsn trim_point) const {
+    const TopicDetails& details = topic.details;
+    const LsnRange live = live_range_of(details, trim_point);
+    if (live.empty()) return 0;
+    if (is_position_floor_exact(details, trim_point)) return sizes_.bytes_from(topic, details.first_position);
+
+    // Where the position marks leave doubt, assume that the records are evenly spread over the topic's LSNs.
+    const StartBounds start = find_start(topic, trim_point);
+    const Position next = topic.record.next_position;
+    const double share =
+        static_cast<double>(live.end - live.begin) / static_cast<double>(details.end_lsn - details.begin_lsn);
+    const auto records = static_cast<uint64_t>(share * static_cast<double>(next - Position{1}));
+    const Position spread = next - std::min(std::max<uint64_t>(records, 1), next - Position{1});
+    return sizes_.bytes_from(topic, std::clamp(spread, start.first_min, start.first_max));
+}
+
 void TopicRetention::mark_batch(const TopicDetails& details, const EntryHeader& batch, Lsn trim_point) {
     const LsnRange live = live_range_of(details, trim_point);
     if (live.empty()) return marks_.remove(batch.topic);  // the topic starts anew
@@ -298,6 +301,15 @@ void TopicRetention::mark_batch(const TopicDetails& details, const EntryHeader& 
     const bool is_next_live = next != marks.end() && is_position_floor_exact(details, trim_point);
     const Lsn floor = is_next_live ? std::min(live.begin, next->previous_end) : live.begin;
     marks_.add(batch.topic, {details.end_lsn, first, batch.position, LogTime{batch.timestamp_ms}}, floor);
+}
+
+void TopicRetention::mark_size(const TopicDetails& details, const EntryHeader& batch, Lsn trim_point) {
+    const SizeMark start{batch.position, details.bytes};
+    const SizeMark end{batch.position + batch.record_count, details.bytes + encoded_bytes(batch)};
+    const auto find_first = [&] {
+        return find_start({{batch.topic, batch.position}, {}, details}, trim_point).first_min;
+    };
+    sizes_.add_batch(batch.topic, start, end, std::ref(find_first));
 }
 
 // After the trim, the details no longer tell which position is at their `begin_lsn`.
@@ -476,10 +488,12 @@ bool TopicRetention::check_invariants() const {
     return marks_.check_invariants();
 }
 
-uint64_t TopicRetention::memory_bytes() const { return rules_.size() * kRuleBytes + marks_.memory_bytes(); }
+uint64_t TopicRetention::memory_bytes() const {
+    return rules_.size() * kRuleBytes + marks_.memory_bytes() + sizes_.memory_bytes();
+}
 
 uint64_t TopicRetention::memory_bytes_max(const TopicRetentionLimits& limits) {
-    return limits.rules_max * kRuleBytes + PositionMarks::memory_bytes_max();
+    return limits.rules_max * kRuleBytes + PositionMarks::memory_bytes_max() + SizeMarks::memory_bytes_max();
 }
 
 std::string TopicRetention::encode() const {
@@ -517,7 +531,7 @@ bool TopicRetention::is_consistent(const TopicTable& topics) const {
         has_policies &= details.policy == stored_policy(rule, details.settings);
         has_policies &= details.has_gaps != 0 || !details.policy.is_compacted();
     });
-    return has_policies && marks_.is_consistent(topics);
+    return has_policies && marks_.is_consistent(topics) && sizes_.is_consistent(topics);
 }
 
 }  // namespace raftd::state

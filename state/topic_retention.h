@@ -12,6 +12,7 @@
 #include "base/pattern.h"
 #include "state/command.h"
 #include "state/position_marks.h"
+#include "state/size_marks.h"
 #include "state/topic_floor.h"
 #include "state/topic_table.h"
 
@@ -81,8 +82,6 @@ bool is_position_floor_exact(const TopicDetails& details, Lsn trim_point);
 Lsn loss_end_of(const NamedTopic& topic, Lsn trim_point);
 /// Returns true if a topic may have live records before `trim_point`. Takes time for each topic.
 bool has_earlier_records(const TopicTable& topics, Lsn trim_point);
-/// Estimates the encoded size of the topic's live records. Assumes that records are of equal size and evenly spread.
-uint64_t estimate_live_bytes(const NamedTopic& topic, Lsn trim_point);
 /// Records in `details` that `batch` was appended to their topic.
 void add_to_details(TopicDetails& details, const EntryHeader& batch, Lsn trim_point);
 
@@ -129,6 +128,8 @@ public:
     const TopicRetentionRecord& record() const { return record_; }
     const PositionMarks& marks() const { return marks_; }
     PositionMarks& marks() { return marks_; }
+    const SizeMarks& sizes() const { return sizes_; }
+    SizeMarks& sizes() { return sizes_; }
     /// Returns true while nothing expires and nothing is compacted.
     bool is_paused() const { return record_.is_expiry_paused != 0; }
     /// Returns the most specific rule that covers the topic `name`, which need not exist, or nullptr if there is none.
@@ -144,9 +145,14 @@ public:
     bool can_remove_records(const TopicTable& topics) const;
     /// Returns where `topic` starts in a log with the given trim point. Takes logarithmic time.
     StartBounds find_start(const NamedTopic& topic, Lsn trim_point) const;
+    /// Estimates the encoded size of the topic's live records, as if none had been compacted. This is the size that
+    /// every interface shows. Takes logarithmic time.
+    uint64_t estimate_live_bytes(const NamedTopic& topic, Lsn trim_point) const;
 
     /// Updates the marks for `batch`. Call this before add_to_details() changes the `details` of its topic.
     void mark_batch(const TopicDetails& details, const EntryHeader& batch, Lsn trim_point);
+    /// Updates the size marks for `batch`. Call this before mark_batch().
+    void mark_size(const TopicDetails& details, const EntryHeader& batch, Lsn trim_point);
     /// Updates the marks for `trim`. Call this before trim_topic().
     void mark_trim(const pb::TrimTopic& trim, const TopicTable& topics);
 
@@ -198,6 +204,7 @@ private:
     std::map<Pattern, Rule> rules_;
     TopicRetentionRecord record_;
     PositionMarks marks_;
+    SizeMarks sizes_;
 };
 
 }  // namespace raftd::state

@@ -183,18 +183,17 @@ Json setting_texts_to_json(const TopicInfo& topic) {
     return json;
 }
 
-/// A topic or a partition with its available records, which only a client that may read can determine.
+/// A topic or a partition with its first position, which only a client that may read can determine.
 struct TopicExtent {
     TopicInfo topic;
     std::optional<Position> first = {};
-    std::optional<uint64_t> bytes = {};
 
     Json to_json() const {
         Json json = topic_to_json(topic.name, topic.id, topic.next_position);
         add_topic_retention(json, topic);
         return json.add("first_position", first)
             .add("rule", topic.rule ? std::optional(rule_to_json(*topic.rule)) : std::nullopt)
-            .add("bytes", bytes)
+            .add("bytes", topic.bytes)
             .add("last_write_ms", topic.last_write_ms);
     }
 };
@@ -210,7 +209,6 @@ Result<std::vector<TopicExtent>> find_extents(Client& client, const std::vector<
         TopicExtent& extent = extents.emplace_back(TopicExtent{topic});
         if (!firsts[i]) continue;  // without the read permission, the extent stays unknown
         extent.first = std::min(*firsts[i], topic.next_position);
-        extent.bytes = estimate_topic_bytes(topic, topic.next_position - *extent.first);
     }
     return extents;
 }
@@ -218,13 +216,14 @@ Result<std::vector<TopicExtent>> find_extents(Client& client, const std::vector<
 /// Formats the totals of a topic, followed by a table of its partitions if it has several.
 std::string format_topic_description(const std::vector<TopicExtent>& extents, const std::string& retention) {
     std::vector<std::vector<std::string>> table{{"PARTITION", "NAME", "ID", "FIRST POSITION", "NEXT POSITION", "SIZE"}};
-    std::optional<uint64_t> bytes = 0, last_write_ms;
+    uint64_t bytes = 0;
+    std::optional<uint64_t> last_write_ms;
     std::string last_write = "never";
-    for (const auto& [topic, first, size] : extents) {
+    for (const auto& [topic, first] : extents) {
         table.push_back({std::to_string(table.size() - 1), topic.name, std::to_string(raw(topic.id)),
                          first ? std::to_string(raw(*first)) : "-", std::to_string(raw(topic.next_position)),
-                         size ? format_bytes(*size) : "-"});
-        bytes = bytes && size ? std::optional(*bytes + *size) : std::nullopt;
+                         format_bytes(topic.bytes)});
+        bytes += topic.bytes;
         last_write_ms = std::max(last_write_ms, topic.last_write_ms);
         // A topic that has had records was written, even if the time is not known.
         if (topic.next_position != Position{1}) last_write = "unknown";
@@ -244,7 +243,7 @@ std::string format_topic_description(const std::vector<TopicExtent>& extents, co
                      {"first position", extents[0].first ? std::to_string(raw(*extents[0].first)) : unreadable},
                      {"next position", std::to_string(raw(topic.next_position))}});
 
-    rows.push_back({"size", bytes ? "about " + format_bytes(*bytes) + size_note : unreadable});
+    rows.push_back({"size", "about " + format_bytes(bytes) + size_note});
     rows.push_back({"last write", last_write});
     if (topic.settings != TopicInfo::Settings{}) rows.push_back({"settings", format_topic_settings(topic.settings)});
     if (!topic.setting_texts.empty()) rows.push_back({"other settings", format_setting_texts(topic)});

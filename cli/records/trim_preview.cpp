@@ -106,9 +106,12 @@ Result<TrimEffect> examine_topic_trim(Client& client, const Scope& scope, const 
         return !pattern || !pattern->covers(topic.name) || as_lsn(cursor.position) >= end;
     });
 
+    const double share =
+        static_cast<double>(before - first) / static_cast<double>(std::max(before, topic.next_position) - first);
+    const auto bytes = static_cast<uint64_t>(share * static_cast<double>(topic.bytes));
     TrimEffect effect = make_trim_effect(
         fmt::format("remove {} {} from topic {}, position {} to {}", topic.has_gaps ? "up to" : "about",
-                    format_bytes(estimate_topic_bytes(topic, before - first)), topic.name, first, before - 1),
+                    format_bytes(bytes), topic.name, first, before - 1),
         std::move(cursors));
     effect.topic_end = end;
     return effect;
@@ -167,12 +170,6 @@ Result<TrimEffect> predict_erasure(ClusterConnection& connection, TrimEffect eff
     if (exposed.empty()) return effect;
     effect.overtaken.insert(effect.overtaken.end(), exposed.begin(), exposed.end());
     return with_gaps(std::move(effect), format_overtaken_cursors(exposed));
-}
-
-uint64_t estimate_topic_bytes(const TopicInfo& topic, uint64_t records) {
-    const uint64_t appended = std::max(topic.next_position - Position{1}, uint64_t{1});
-    return static_cast<uint64_t>(static_cast<double>(topic.appended_bytes) * static_cast<double>(records) /
-                                 static_cast<double>(appended));
 }
 
 Result<std::string> preview_trim(Client& client, const ProposedTrim& trim) {

@@ -50,8 +50,6 @@ Result<TrimEffect> predict_topic_trim(Client& client, const Scope& scope, Positi
 /// Returns `effect` together with that of the erasure that follows it. The erasure makes gaps in the entire log at
 /// once, so it overtakes the cursors of the log that have no hold and may not have read the erased records.
 Result<TrimEffect> predict_erasure(ClusterConnection& connection, TrimEffect effect);
-/// Estimates the encoded size of a number of `records` from the average size of all records that `topic` has had.
-uint64_t estimate_topic_bytes(const TopicInfo& topic, uint64_t records);
 /// Returns the description of the effect that `trim` would have, or an empty string if no record would be removed.
 Result<std::string> preview_trim(Client& client, const ProposedTrim& trim);
 

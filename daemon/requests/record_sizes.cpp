@@ -51,10 +51,12 @@ struct TopicSizes {
 
 /// Estimates the encoded size of the live records of `topic` before `end`, as if none had been compacted.
 uint64_t estimate_bytes_before(const state::State& state, const state::NamedTopic& topic, Lsn end) {
+    if (end <= state::live_range_of(topic.details, state.trim_point()).begin) return 0;
     state::NamedTopic later = topic;
-    later.details.first_lsn = std::max(topic.details.first_lsn, end);
-    const uint64_t live_bytes = state::estimate_live_bytes(topic, state.trim_point());
-    return live_bytes - std::min(live_bytes, state::estimate_live_bytes(later, state.trim_point()));
+    later.details.first_lsn = end;
+    later.details.has_unknown_start = 1;
+    const uint64_t live_bytes = state.estimate_live_bytes(topic);
+    return live_bytes - std::min(live_bytes, state.estimate_live_bytes(later));
 }
 
 /// Returns the LSN before which `topic` is compacted, or 0 if it is not.
@@ -144,7 +146,7 @@ void add_rule_infos(const state::State& state, const LogReader& reader, pb::Rete
         TopicSizes& sizes =
             source == state::PolicySource::settings ? by_settings : by_rule[&topic_retention.rule_of(topic)->second];
         ++sizes.topics;
-        sizes.bytes += state::estimate_live_bytes(topic, state.trim_point()) - compacted_bytes;
+        sizes.bytes += state.estimate_live_bytes(topic) - compacted_bytes;
         sizes.compacted_bytes += compacted_bytes;
     });
 

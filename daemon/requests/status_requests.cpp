@@ -65,7 +65,7 @@ PartitionLimits survey_limits(const state::State& state) {
     state.topics().visit({}, [&](const state::NamedTopic& topic) {
         const uint64_t limit = topic.details.policy.bytes_max;
         if (limit == 0) return;
-        const uint64_t live_bytes = state::estimate_live_bytes(topic, state.trim_point());
+        const uint64_t live_bytes = state.estimate_live_bytes(topic);
         limits.sum_bytes += static_cast<double>(limit);
         limits.missing_bytes += static_cast<double>(limit - std::min(limit, live_bytes));
         limits.other_bytes -= static_cast<double>(topic.details.bytes);

@@ -33,7 +33,7 @@ pb::TopicInfo& add_topic_info(pb::Response& response, const state::State& state,
     info.set_has_gaps(topic.details.has_gaps != 0);
     info.set_has_partitions(state.topics().has_partitions(topic.name));
 
-    info.set_bytes(state::estimate_live_bytes(topic, state.trim_point()));
+    info.set_bytes(state.estimate_live_bytes(topic));
     info.set_appended_bytes(topic.details.bytes);
     info.set_last_write_ms(raw(topic.details.last_write_ms));
 

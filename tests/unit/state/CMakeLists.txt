@@ -10,6 +10,7 @@ raftd_add_unit_tests(state core
         retention_state_test.cpp
         loss_stamps_test.cpp
         rule_state_test.cpp
+        size_marks_test.cpp
         state_load_test.cpp
         state_test.cpp
         topic_state_test.cpp

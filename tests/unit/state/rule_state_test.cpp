@@ -274,7 +274,7 @@ TEST_F(RuleState, TopicTrimOnlyRisesAndNeedsAPossibleLsn) {
     EXPECT_EQ(state::floor_of(topic("t"), {}).position, Position{5});
     EXPECT_EQ(state::loss_end_of(topic("t"), state.trim_point()), Lsn{15});
     EXPECT_TRUE(trim_topic("t", "before: 11"));
-    EXPECT_EQ(state::estimate_live_bytes(topic("t"), state.trim_point()), 0u);
+    EXPECT_EQ(state.estimate_live_bytes(topic("t")), 0u);
 }
 
 TEST_F(RuleState, TrimForASizeLimitNeedsThatLimitInForce) {
