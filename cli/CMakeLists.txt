@@ -121,6 +121,7 @@ raftd_add_library(raftd_cli PCH raftd_proto_pch
         records/named_producer.cpp
         records/overtaken_cursors.cpp
         records/read_options.cpp
+        records/partition_creation.cpp
         records/resume_skipper.cpp
         records/shell_command.cpp
         records/topic_lookups.cpp

@@ -6,6 +6,7 @@
 
 #include "base/bare_name.h"
 #include "base/kafka_numbers.h"
+#include "base/shell_quote.h"
 #include "client/batch.h"
 #include "client/decode.h"
 #include "client/operations.h"
@@ -95,6 +96,30 @@ Result<void> check_partitioned_name(std::string_view name) {
 void add_partition_names(pb::Request& request, std::string_view topic, uint64_t count) {
     for (uint64_t index = 0; index < count; ++index)
         request.mutable_create_topics()->add_names(partition_name(topic, index));
+    request.mutable_create_topics()->set_creates_partitions(true);
+}
+
+Result<LeaderResponse> request_partitions(Leader& leader, const std::string& name, uint64_t count) {
+    TRY_VOID(check_partitioned_name(name));
+    if (count == 0 || count > kTopicsPerCommandMax)
+        return error(Errc::bad_input, "a topic has 1 to " + std::to_string(kTopicsPerCommandMax) + " partitions");
+
+    // The topic would end up with more partitions than the caller expects.
+    const std::string next = partition_name(name, count);
+    TRY(found, leader.call(proto::serialize(make_topic_lookup({next})), Authority::caller));
+    if (count < kTopicsPerCommandMax && !found.message->topics().topics().empty())
+        return error(
+            Errc::conflict, Reason::topic_exists,
+            "cannot limit topic " + name + " to " + std::to_string(count) + " partitions: " + next + " already exists",
+            "ask for more partitions, and see the existing ones with raftctl topic list " + shell_quote(name + ":"));
+
+    pb::Request request;
+    add_partition_names(request, name, count);
+    TRY(response, leader.call(proto::serialize(request), Authority::caller));
+    if (static_cast<uint64_t>(response.message->topics().topics_size()) != count) return no_topic_error(name);
+    for (const pb::TopicInfo& topic : response.message->topics().topics())
+        leader.borrow_session().topics().remember(topic.name(), TopicId{topic.id()});
+    return response;
 }
 
 Result<std::vector<TopicInfo>> select_topics(Client& client, const std::vector<std::string>& names) {

@@ -18,6 +18,7 @@ namespace raftd::client {
 
 class Leader;
 struct EncodedBatch;
+struct LeaderResponse;
 
 /// Returns NAME if `text` is `NAME@*`, and otherwise std::nullopt.
 inline std::optional<std::string> name_of_all_partitions(std::string_view text) {
@@ -28,8 +29,13 @@ inline std::optional<std::string> name_of_all_partitions(std::string_view text) 
 /// Fails with `bad_input` unless the topic `name` can have partitions, which requires that Kafka allows the name.
 Result<void> check_partitioned_name(std::string_view name);
 
-/// Adds the first `count` partitions of `topic` to a request that creates topics.
+/// Adds the first `count` partitions of `topic` to a request that creates topics, and makes it a request for
+/// partitions. No other request can create a name that ends in `:NUMBER`.
 void add_partition_names(pb::Request& request, std::string_view topic, uint64_t count);
+
+/// Creates the missing ones among the first `count` partitions of `name`, and returns the response that describes them
+/// all. Has the errors of Client::create_partitions().
+Result<LeaderResponse> request_partitions(Leader& leader, const std::string& name, uint64_t count);
 
 /// Returns each topic that `names` select once. `NAME@*` selects the partitions up to the first missing one. Fails
 /// with the errors of Client::topic(), also if partition 0 is missing, and for the bare name of a partitioned topic.

@@ -175,6 +175,16 @@ Result<std::vector<TopicInfo>> Client::create_topics(const std::vector<std::stri
     return client::find_topics(*impl_, names, true);
 }
 
+Result<std::vector<TopicInfo>> Client::create_partitions(std::string_view name, uint32_t count) {
+    TRY(response, client::request_partitions(*impl_, std::string(name), count));
+    std::vector<TopicInfo> partitions = client::decode_topics(response.message->topics());
+    for (TopicInfo& partition : partitions) {
+        partition.is_partition = partition.has_partitions;
+        partition.may_be_new = response.may_have_created && !partition.is_new;
+    }
+    return partitions;
+}
+
 Result<void> Client::delete_topics(const std::vector<std::string>& names) {
     TRY(found, client::select_topics(*this, names));
     TRY_VOID(client::delete_selected_topics(*impl_, names, std::move(found)));

@@ -210,7 +210,8 @@ void Simulation::set_up() {
 
     // The models must exist before any member starts, so that they see every entry. A run with gateways has no topic
     // operator that would have created the model of the topics.
-    if (knobs_.gateways) cluster_->checker().topics.emplace(knobs_.cluster.state.topics.topics_max);
+    if (knobs_.gateways)
+        cluster_->checker().topics.emplace(knobs_.cluster.state.topics.topics_max, cluster_->genesis_feature_level());
     if (cluster_->checker().topics) set_up_retention();
     if (knobs_.rules) set_up_rules();
 

@@ -6,6 +6,8 @@
 #include "base/format.h"
 #include "base/kafka_numbers.h"
 #include "base/pattern.h"
+#include "base/shell_quote.h"
+#include "proto/control.pb.h"
 
 namespace raftd::state {
 namespace {
@@ -21,22 +23,62 @@ bool is_false_partition(const TopicTable& topics, const std::set<std::string_vie
     return index > 1 && topics.find(previous) == nullptr && !added.contains(previous);
 }
 
+/// Returns the end of a hint that tells how to create `name` as a partition, or an empty text if it cannot be one.
+std::string partitioning_hint(std::string_view name) {
+    const auto [base, index] = partition_of(name);
+    if (index == 0 || !can_have_partitions(base)) return {};
+    // An older raftctl has the same option, but does not set `creates_partitions`.
+    return fmt::format(
+        "; for a partitioned topic, first run raftctl topic create {} --partitions N (version 0.7 or later), where N "
+        "is at least {}",
+        shell_quote(base), index + 1);
+}
+
+Error reserved_name_error(std::string_view name) {
+    const std::string_view base = base_name_of(name);
+    const char* separator = base.empty() || base.ends_with('/') ? "" : "/";
+    return error(Errc::bad_input,
+                 fmt::format("cannot create topic {}: names that end in :NUMBER are reserved for partitions", name),
+                 fmt::format("choose a name such as {}{}{}{}", base, separator, name.substr(base.size() + 1),
+                             partitioning_hint(name)));
+}
+
 Error false_partition_error(std::string_view created, std::string_view name) {
-    std::string hint = "choose another name, for example without the colon";
-    // An import creates topics in the order of its records. `topic create --partitions` refuses what it has left.
-    if (const auto [base, index] = partition_of(name); index != 0 && can_have_partitions(base))
-        hint += fmt::format(
-            "; for a partitioned topic, first pass {} and all its partitions, from {} on, to one "
-            "raftctl topic create",
-            base, partition_name(base, 1));
     return error(Errc::bad_input,
                  fmt::format("cannot create topic {}: the rules and grants for {} would include {}, which is not one "
                              "of its partitions",
                              created, base_name_of(name), name),
-                 std::move(hint));
+                 "choose another name, for example without the colon" + partitioning_hint(name));
 }
 
 }  // namespace
+
+Result<void> check_partitions_requested(const TopicTable& topics, const pb::CreateTopics& params,
+                                        const std::set<std::string_view>& names) {
+    if (params.creates_partitions()) {
+        // If each partition is listed with the one before it, all are listed with partition 0.
+        const std::set<std::string_view> listed(params.names().begin(), params.names().end());
+        for (const std::string_view name : listed) {
+            if (base_name_of(name) == name) continue;
+            const auto [base, index] = partition_of(name);
+            const bool is_partition = index != 0 && can_have_partitions(base);
+            if (!is_partition || !listed.contains(partition_name(base, static_cast<uint64_t>(index) - 1)))
+                return reserved_name_error(name);
+        }
+        return {};
+    }
+
+    for (const std::string_view name : names) {
+        if (base_name_of(name) != name) return reserved_name_error(name);
+        // This is no `conflict`, because only `bad_input` makes a client retry the other names of a shared request.
+        if (const std::string next = partition_name(name, 1); !check_no_next_partition(topics, name))
+            return error(
+                Errc::bad_input,
+                fmt::format("cannot create topic {}: the existing topic {} would become its partition", name, next),
+                fmt::format("choose another name, or delete {}{}", next, partitioning_hint(next)));
+    }
+    return {};
+}
 
 Result<void> check_no_next_partition(const TopicTable& topics, std::string_view name) {
     const auto [base, index] = partition_of(name);
@@ -74,6 +116,29 @@ Result<void> check_no_false_partitions(const TopicTable& topics, const TopicRete
         if (!existing.empty()) return false_partition_error(base_name_of(existing), existing);
     }
     return {};
+}
+
+Result<void> check_rule_spares_other_topics(const TopicTable& topics, const TopicRetention& retention,
+                                            const Pattern& pattern) {
+    if (pattern.is_prefix() || retention.rules().contains(pattern)) return {};
+    const std::string base(pattern.literal());
+    uint64_t count = 0;
+    while (can_have_partitions(base) && topics.find(partition_name(base, count)) != nullptr) ++count;
+
+    std::string_view other;
+    topics.visit(base + ":", [&](const NamedTopic& topic) {
+        if (!other.empty() || topic.details.rule > pattern.specificity() || !pattern.covers(topic.name)) return;
+        const auto index = static_cast<uint64_t>(partition_of(topic.name).second);
+        if (index == 0 || index >= count) other = topic.name;
+    });
+    if (other.empty()) return {};
+    return error(Errc::conflict,
+                 fmt::format("cannot set a retention rule for {}: it would include {}, which is not one of its "
+                             "partitions",
+                             base, other),
+                 fmt::format("first delete that topic, or give it a rule of its own; a rule for '{}:*' covers all such "
+                             "topics, and any partitions",
+                             base));
 }
 
 }  // namespace raftd::state

@@ -282,6 +282,8 @@ Result<std::vector<std::string_view>> State::plan_creation(const pb::CreateTopic
         if (!exists && names.insert(name).second) name_bytes += name.size();
     }
 
+    if (feature_level_ >= kPartitionNamesLevel) TRY_VOID(check_partitions_requested(topics_, params, names));
+
     // The leader sets `keeps_partition_counts` for a client that may create topics, but may not add partitions to
     // existing ones.
     for (std::string_view name : names) {

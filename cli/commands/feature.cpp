@@ -1,18 +1,24 @@
 // `raftctl feature` shows the feature levels that members and gateways support, and raises the cluster's level.
 #include <algorithm>
+#include <set>
 
 #include "base/features.h"
+#include "base/format.h"
 #include "cli/cluster/confirm.h"
 #include "cli/framework/flags.h"
 #include "cli/local/discover.h"
 #include "cli/membership/membership.h"
+#include "cli/records/topic_lookups.h"
+#include "client/partitions.h"
 #include "proto/errors.h"
+#include "state/partition_names.h"
 
 namespace raftd::cli {
 namespace {
 
 struct FeatureOptions {
     uint32_t to = 0;  // --to; 0 means the highest level that all members and gateways support
+    ConfirmOptions confirm;
 };
 
 /// Sends `request` to the leader and returns the feature levels from its response.
@@ -75,10 +81,48 @@ Result<Report> feature_show(const Context& context) {
     return report;
 }
 
+/// Returns the topics whose names end in `:NUMBER`, but that are no partitions.
+Result<std::vector<std::string>> find_numbered_topics(Client& client) {
+    std::vector<std::string> names;
+    TRY_VOID(visit_topics(client, {}, [&](const std::vector<TopicInfo>& topics) {
+        std::set<TopicId> partitions;
+        for (size_t index = 0; index < topics.size(); ++index) {
+            const TopicInfo& topic = topics[index];
+            if (base_name_of(topic.name) != topic.name && !partitions.contains(topic.id)) names.push_back(topic.name);
+            if (!topic.has_partitions) continue;
+            for (const TopicInfo& partition : client::collect_partitions(topics, index))
+                partitions.insert(partition.id);
+        }
+    }));
+    return names;
+}
+
+/// Returns what programs could no longer do after the raise, as the loss for confirm().
+Result<std::string> preview_raise(const Context& context, const LocatedCluster& cluster, uint32_t to) {
+    pb::Request request;
+    request.mutable_features();
+    TRY(features, query_features(context, cluster, request));
+    const uint32_t target = to != 0 ? to : features.level_max();
+    if (features.level() >= state::kPartitionNamesLevel || target < state::kPartitionNamesLevel) return std::string();
+
+    TRY(connection, connect(context));
+    TRY(names, find_numbered_topics(connection.client));
+    if (names.empty()) return std::string();
+    return fmt::format(
+        "reserve names that end in :NUMBER for partitions, so that programs can no longer create topics like {}, "
+        "although the existing ones keep working",
+        format_short_list(names));
+}
+
 Result<Report> feature_raise(const Context& context, const FeatureOptions& options) {
     TRY(cluster, find_cluster(context));
     // The level cannot be lowered again, so it must be clear which cluster is meant.
     TRY_VOID(check_unambiguous_target(context, cluster));
+    // A client that may not list the topics may not raise the level either, which the leader explains better.
+    const Result<std::string> loss = preview_raise(context, cluster, options.to);
+    if (!loss && (loss.error().code != Errc::denied || options.confirm.dry_run)) return loss.error();
+    if (auto end = confirm(context, cluster, options.confirm, loss ? *loss : "")) return *end;
+
     pb::Request request;
     request.mutable_raise_feature()->set_to(options.to);
     TRY(features, query_features(context, cluster, request));
@@ -111,8 +155,10 @@ void add_feature(Command& raftctl) {
     Command& raise = command.add_subcommand({.name = "raise",
                                              .summary = "enable new features after an upgrade; cannot be undone",
                                              .examples = "raftctl feature raise\nraftctl feature raise -o json"});
-    raise.add_number("--to N", raise.set_handler(feature_raise).to,
-                     "target level; default: the highest that all members and gateways support", {1, 1000});
+    FeatureOptions& options = raise.set_handler(feature_raise);
+    raise.add_number("--to N", options.to, "target level; default: the highest that all members and gateways support",
+                     {1, 1000});
+    raise.add_confirm_flags(options.confirm);
 }
 
 }  // namespace raftd::cli

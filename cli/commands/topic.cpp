@@ -7,6 +7,7 @@
 #include "base/pattern.h"
 #include "cli/cluster/erasure.h"
 #include "cli/cluster/retention_rules.h"
+#include "cli/records/partition_creation.h"
 #include "cli/records/topic_lookups.h"
 #include "cli/records/trim_preview.h"
 #include "client/operations.h"
@@ -27,7 +28,7 @@ struct TopicOptions {
     int64_t partitions = 0;          // create; 0 if not given
     bool all_partitions = false;     // delete
     bool erase = false;              // delete
-    ConfirmOptions confirm;          // delete
+    ConfirmOptions confirm;          // create, delete
 };
 
 Json topic_identity_json(const TopicInfo& topic) { return topic_to_json(topic.name, topic.id, topic.next_position); }
@@ -271,60 +272,6 @@ Result<Report> topic_describe(const Context& context, const TopicOptions& option
     return report;
 }
 
-/// Creates `name` with `count` partitions, unless it already has that many, and returns all partitions. Never adds
-/// partitions to an existing topic, because Kafka producers would then send a key to another partition.
-Result<std::vector<TopicInfo>> create_with_partitions(Client& client, const std::string& name, int64_t count) {
-    auto partitions = client::create_partitioned_topics(client::leader_of(client), {&name, 1}, count);
-    if (!partitions && partitions.error().reason == Reason::topic_exists) {
-        // Some of the partitions exist. If the code is `unknown`, a lost attempt of this call may have created them.
-        const Error exists = partitions.error();
-        partitions = client::find_partitions(client::leader_of(client), name);
-        const bool has_count = partitions && std::ssize(*partitions) == count;
-        if (!has_count && exists.code == Errc::unknown) return exists;
-        // If partition 0 is missing, the existing partitions are left over from an earlier topic.
-        if (!partitions && partitions.error().reason == Reason::no_topic)
-            return wrap_error(
-                exists, Errc::conflict, fmt::format("cannot create topic {}: {}", name, exists.message),
-                fmt::format("choose another name, or delete the old partitions that raftctl topic list {}: shows",
-                            name));
-        if (partitions)
-            for (TopicInfo& partition : *partitions) partition.may_be_new = exists.code == Errc::unknown;
-    }
-
-    if (!partitions || std::ssize(*partitions) == count) return partitions;
-    return error(Errc::conflict, Reason::topic_exists,
-                 fmt::format("topic {} already exists with {}", name, format_count(partitions->size(), "partition")),
-                 "raftctl topic describe " + name);
-}
-
-/// Does create_with_partitions() for each of `names` until one fails. The error then names the new topics.
-Result<std::vector<TopicInfo>> create_each(Client& client, std::span<const std::string> names, int64_t count) {
-    std::vector<TopicInfo> topics;
-    std::vector<std::string> created;
-    size_t group_size = kTopicsPerCommandMax / static_cast<uint64_t>(count);
-    bool may_be_new = false;  // a lost attempt for a group may have created the remaining names
-    while (!names.empty()) {
-        const auto group = names.first(std::min(group_size, names.size()));
-        auto partitions = group.size() > 1 ? client::create_partitioned_topics(client::leader_of(client), group, count)
-                                           : create_with_partitions(client, group.front(), count);
-        // A group fails as a whole, even if one of its topics merely exists.
-        if (!partitions && group.size() > 1 && may_concern_one_topic(partitions.error())) {
-            may_be_new = partitions.error().code == Errc::unknown;
-            group_size = 1;
-            continue;
-        }
-        if (!partitions && created.empty()) return partitions;
-        if (!partitions)
-            return explain_failure(partitions.error(), fmt::format("created {}, but ", fmt::join(created, ", ")));
-
-        if (partitions->front().is_new) created.insert(created.end(), group.begin(), group.end());
-        for (TopicInfo& partition : *partitions) partition.may_be_new |= may_be_new && !partition.is_new;
-        topics.insert(topics.end(), partitions->begin(), partitions->end());
-        names = names.subspan(group.size());
-    }
-    return topics;
-}
-
 Json creation_to_json(const TopicInfo& topic) {
     return topic_identity_json(topic).add("created", topic.may_be_new ? std::nullopt : std::optional(topic.is_new));
 }
@@ -335,17 +282,37 @@ std::string format_creation(const TopicInfo& topic, std::string_view suffix) {
     return fmt::format("topic {} already exists{}\n", topic.name, suffix);
 }
 
+/// Returns the line for a topic that has all of `partitions` now.
+std::string format_partition_creation(std::span<const TopicInfo> partitions) {
+    const TopicInfo& topic = partitions.front();
+    const auto added = static_cast<uint64_t>(std::ranges::count_if(partitions, &TopicInfo::is_new));
+    if (topic.is_new || added == 0)
+        return format_creation(topic,
+                               partitions.size() > 1 ? fmt::format(" with {} partitions", partitions.size()) : "");
+    return fmt::format("added {} to topic {}, which now has {}\n", format_count(added, "partition"), topic.name,
+                       partitions.size());
+}
+
 Result<Report> topic_create(const Context& context, const TopicOptions& options) {
     TRY(names, check_topic_arguments(options));
     TRY(connection, connect(context));
-    TRY(topics, options.partitions == 0 ? connection.client.create_topics(names)
-                                        : create_each(connection.client, names, options.partitions));
+    const auto count = static_cast<uint32_t>(options.partitions);
+    if (options.confirm.dry_run)
+        return *confirm(context, connection, options.confirm,
+                        count == 0 ? std::string() : preview_partition_creation(connection.client, names, count));
+
+    const auto ask = [&](const std::string& loss) -> Result<void> {
+        if (auto end = confirm(context, connection.cluster, options.confirm, loss)) return end->error();
+        return {};
+    };
+    TRY(topics, count == 0 ? connection.client.create_topics(names)
+                           : create_with_partitions(connection.client, names, count, ask));
 
     // The JSON lists every partition, but the text has one line for all partitions of a topic.
     Report report = Report::list("topics", topics, creation_to_json);
-    const std::string suffix = options.partitions > 1 ? fmt::format(" with {} partitions", options.partitions) : "";
-    for (const TopicInfo& topic : topics)
-        if (suffix.empty() || base_name_of(topic.name) == topic.name) report.summary(format_creation(topic, suffix));
+    const size_t step = std::max<size_t>(count, 1);
+    for (size_t first = 0; first < topics.size(); first += step)
+        report.summary(format_partition_creation(std::span(topics).subspan(first, step)));
     return report;
 }
 
@@ -548,8 +515,10 @@ void add_topic(Command& raftctl) {
     create.add_string("TOPIC", creation.names, "names of up to 255 letters, digits and the characters . _ - : /")
         .required();
     create.add_number("--partitions N", creation.partitions,
-                      "give each topic N partitions for Kafka clients, named TOPIC, TOPIC:1 and so on",
+                      "give each topic N partitions for Kafka clients, named TOPIC, TOPIC:1 and so on; asks before "
+                      "it adds some to an existing topic, which needs the admin permission",
                       {1, kTopicsPerCommandMax});
+    create.add_confirm_flags(creation.confirm);
 
     Command& remove =
         topic.add_subcommand({.name = "delete",

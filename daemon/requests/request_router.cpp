@@ -141,12 +141,14 @@ bool is_topic_creation(ByteView bytes) {
          count < kTopicsPerCommandMax && input.ExpectTag(tag_of(pb::CreateTopics::kNamesFieldNumber)); ++count)
         if (!skip_value(kTopicNameBytesMax)) return false;
 
-    // `is_exclusive` has wire type 0, and its value is a varint of one byte.
-    if (input.ExpectTag(pb::CreateTopics::kIsExclusiveFieldNumber << 3) && !input.Skip(1)) return false;
+    // A flag has wire type 0, and its value is a varint of one byte.
+    const auto skip_flag = [&input](uint32_t field) { return !input.ExpectTag(field << 3) || input.Skip(1); };
+    if (!skip_flag(pb::CreateTopics::kIsExclusiveFieldNumber)) return false;
     constexpr uint32_t kSettingsBytesMax = 64;
     if (input.ExpectTag(tag_of(pb::CreateTopics::kSettingsFieldNumber)) && !skip_value(kSettingsBytesMax)) return false;
 
-    return input.ExpectAtEnd();
+    return skip_flag(pb::CreateTopics::kKeepsPartitionCountsFieldNumber) &&
+           skip_flag(pb::CreateTopics::kCreatesPartitionsFieldNumber) && input.ExpectAtEnd();
 }
 
 Error not_a_gateway_error(const ClientConn& conn) {

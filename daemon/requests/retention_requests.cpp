@@ -14,6 +14,7 @@
 #include "daemon/retention/trim_finder.h"
 #include "proto/control.pb.h"
 #include "proto/serialize.h"
+#include "state/partition_names.h"
 
 namespace raftd::daemon {
 namespace {
@@ -21,8 +22,12 @@ namespace {
 using Rejection = state::RetentionResult::Rejection;
 using state::Counted;
 
-/// Fails with `bad_input` if `pattern` is a name that no topic has and that no new topic can have.
+/// Fails with `bad_input` if `pattern` is a name that no topic has and that no new topic can have, and with `conflict`
+/// if a rule for the name would take over an unrelated topic.
 Result<void> check_rule_pattern(const state::State& state, const Pattern& pattern) {
+    if (state.feature_level() >= state::kPartitionNamesLevel)
+        TRY_VOID(state::check_rule_spares_other_topics(state.topics(), state.topic_retention(), pattern));
+
     const std::string& name = pattern.text();
     if (pattern.is_prefix() || check_new_topic_name(name) || state.topics().find(name) != nullptr) return {};
     return error(Errc::bad_input, fmt::format("cannot set a retention rule for {}: no topic can have that name", name),

@@ -154,8 +154,10 @@ const std::vector<Route> kRoutes{
      "/v1/topics/NAME",
      Operation::create_topic,
      Permission::append,
-     "Creates a topic. A topic that already exists is left unchanged.",
-     {},
+     "Creates a topic. Without `partitions`, a topic that already exists is left unchanged.",
+     {{"partitions", ParamType::number,
+       "give the topic this many [partitions](../guides/topics.md#partitions), up to 1,024; adding some to an existing "
+       "topic requires `admin`, and a lower number fails with 409"}},
      "-X PUT URL/v1/topics/orders"},
     {"DELETE",
      "/v1/topics/NAME",

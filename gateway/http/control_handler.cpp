@@ -126,7 +126,10 @@ Served serve_topic(FiberHandler& handler) {
 }
 
 Served serve_topic_creation(FiberHandler& handler) {
-    TRY(response, client::request_topics(handler, {&handler.request.path_param, 1}, true));
+    const std::string& name = handler.request.path_param;
+    TRY(response, handler.request.has("partitions")
+                      ? client::request_partitions(handler, name, handler.request.number("partitions"))
+                      : client::request_topics(handler, {&name, 1}, true));
     const pb::TopicInfo& topic = response.message->topics().topics(0);
     const bool may_be_new = !topic.is_new() && response.may_have_created;
     if (may_be_new) return handler.respond(to_json(topic).add("created", std::optional<bool>()));

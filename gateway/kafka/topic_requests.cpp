@@ -111,6 +111,7 @@ Result<void> describe_topics(Task& task, TopicSummaries& topics, bool may_create
     if (!creation.has_create_topics()) return {};
 
     // A denial means that another client has just created a topic with fewer partitions.
+    creation.mutable_create_topics()->set_keeps_partition_counts(true);
     const QueryResult created = task.query(exchange.on_behalf(creation));
     if (!created && created.error().code != Errc::denied) return created.error();
     return describe_topics(task, topics, false);

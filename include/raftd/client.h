@@ -632,8 +632,14 @@ public:
     [[nodiscard]] Result<std::vector<TopicInfo>> topics(std::string_view prefix = {});
     /// Atomically creates those of up to 1,024 topics that do not exist, and returns all of them in the order of
     /// `names`. A name has 1 to 255 letters, digits and characters from `._-:/`, and must not be `__all` or have
-    /// only dots. Fails with `conflict` and Reason::topic_limit if the cluster cannot hold that many topics.
+    /// only dots. A new name must not end in `:NUMBER`. Fails with `conflict` and Reason::topic_limit if the cluster
+    /// cannot hold that many topics.
     [[nodiscard]] Result<std::vector<TopicInfo>> create_topics(const std::vector<std::string>& names);
+    /// Atomically creates those of the first `count` partitions of the topic `name` that do not exist, and returns all
+    /// of them in order. Their names are NAME, NAME:1 and so on, and `count` is at most 1,024. Adding partitions to an
+    /// existing topic requires the admin permission, makes Kafka producers move keys, and makes the name alone
+    /// ambiguous. Fails with `conflict` and Reason::topic_exists if the topic would have more than `count` partitions.
+    [[nodiscard]] Result<std::vector<TopicInfo>> create_partitions(std::string_view name, uint32_t count);
     /// Atomically deletes up to 1,024 topics and their cursors, and ends their tails. The records leave the disks
     /// within a day. Readers and cursors of patterns that have not read them fail with Reason::trimmed. Fails with
     /// `not_found` and deletes nothing if one of the topics does not exist.

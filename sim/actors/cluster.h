@@ -84,6 +84,7 @@ public:
     /// Returns the number of machines ever created, including retired machines.
     uint32_t count() const { return static_cast<uint32_t>(members_.size()) - 1; }
     const ClusterId& id() const { return genesis_.cluster_id; }
+    uint32_t genesis_feature_level() const { return genesis_.feature_level; }
     /// Returns the host name of a machine, such as "n3". A member that replaced another member has a
     /// different member_name().
     static std::string name_of(uint32_t member) { return "n" + std::to_string(member); }

@@ -2,6 +2,9 @@
 
 #include <algorithm>
 
+#include "base/kafka_numbers.h"
+#include "client/partitions.h"
+
 namespace raftd::sim {
 namespace {
 
@@ -86,7 +89,8 @@ std::string RuleOperator::change_settings(Random& random) {
         request_.mutable_change_settings()->set_topic(raw(id));
         *request_.mutable_change_settings()->mutable_settings() = settings;
     } else {
-        request_.mutable_create_topics()->add_names(name);
+        const auto [base, index] = partition_of(name);
+        client::add_partition_names(request_, base, static_cast<uint64_t>(index) + 1);
         *request_.mutable_create_topics()->mutable_settings() = settings;
     }
     return fmt::format("settings {} {}", name, settings.ShortDebugString());

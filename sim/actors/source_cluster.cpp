@@ -60,8 +60,10 @@ void SourceCluster::call(const pb::Request& request) {
     for (const Instant until = kernel_.now() + kSourceCallTimeout; kernel_.now() < until;) {
         kernel_.run_until(kernel_.now() + milliseconds(20));
         const std::optional<pb::Response> response = client.is_pending() ? std::nullopt : client.take_response();
-        // The topic of a trim may have been deleted.
+        // The topic of a trim may have been deleted. So may that of a rule, which its partition then prevents.
         if (response && (!response->has_error() || request.has_trim_topic())) return;
+        if (response && request.has_change_rule() && static_cast<Errc>(response->error().code()) == Errc::conflict)
+            return;
     }
     throw Violation(FailureKind::liveness, "a request to the source cluster has failed");
 }

@@ -221,6 +221,10 @@ void KeyChecker::check_refusal(const Attempt& attempt, const KeyedAnswer& answer
 
     if (answer.needs_feature && append.is_checked())
         require(!history_.is_enabled(attempt.sent_at.index), "K1", CoveragePoint::key_needs_feature);
+    const auto is_reserved = [&](const auto& item) {
+        return retention_.topics().may_refuse_name(item.topic, attempt.sent_at);
+    };
+    if (std::ranges::any_of(append.records, is_reserved) || std::ranges::any_of(append.conditions, is_reserved)) return;
     if (answer.error.code == Errc::bad_input && !expects_corruption)
         fail_run("the valid {} was refused: {}", describe_attempt(attempt), answer.error.message);
 }

@@ -5,6 +5,7 @@
 
 #include "proto/control.pb.h"
 #include "sim/checks/invariant_checker.h"
+#include "state/partition_names.h"
 
 namespace raftd::sim {
 
@@ -59,6 +60,7 @@ void TopicChecker::apply_batch(const EntryHeader& header) {
 void TopicChecker::apply_command(Index index, const std::string& body) {
     pb::Command command;
     CHECK(command.ParseFromString(body));
+    feature_level_ = std::max(feature_level_, command.request().raise_feature().to());
 
     for (const pb::TopicInfo& deleted : command.request().delete_topics().topics()) {
         const TopicId id{deleted.id()};
@@ -69,12 +71,14 @@ void TopicChecker::apply_command(Index index, const std::string& body) {
         remove(id, index);
     }
 
-    // A creation is all or nothing. It fails if it would exceed the limit, or add a partition to an existing topic
-    // although the command forbids that.
+    // A creation is all or nothing. It fails if it would exceed the limit, misuse the name of a partition, or add a
+    // partition to an existing topic although the command forbids that.
     std::set<std::string> added;
     for (const std::string& name : command.request().create_topics().names())
         if (!ids_.contains(name)) added.insert(name);
     if (ids_.size() + added.size() > topics_max_) return;
+    for (const std::string& name : added)
+        if (!may_add(command.request().create_topics(), name)) return;
     const auto extends_topic = [this](const std::string& name) {
         return ids_.contains(std::string(base_name_of(name)));
     };
@@ -85,6 +89,33 @@ void TopicChecker::apply_command(Index index, const std::string& body) {
         ids_[name] = id;
         ++id;
     }
+}
+
+/// Returns true if the rules for the names of partitions let `request` add the missing topic `name`.
+bool TopicChecker::may_add(const pb::CreateTopics& request, const std::string& name) const {
+    if (!reserves_partition_names()) return true;
+    const std::string base(base_name_of(name));
+    if (!request.creates_partitions()) return base == name && !ids_.contains(name + ":1");
+    if (base == name) return true;
+    if (base.find_first_of(":/") != std::string::npos) return false;
+
+    for (uint64_t index = 0; index < kTopicsPerCommandMax; ++index) {
+        const std::string partition = partition_name(base, index);
+        if (partition == name) return true;
+        if (std::ranges::count(request.names(), partition) == 0) break;
+    }
+    return false;
+}
+
+bool TopicChecker::reserves_partition_names() const { return feature_level_ >= state::kPartitionNamesLevel; }
+
+bool TopicChecker::may_refuse_name(const std::string& name, const CommitMark& since) const {
+    const TopicId current = find(name);
+    if (!reserves_partition_names() || (current != kNoTopic && creation_index(current) <= since.index)) return false;
+    const auto is_next_partition = [&](const auto& entry) {
+        return entry.second.name == name + ":1" && entry.second.exists_at(since.index);
+    };
+    return base_name_of(name) != name || std::ranges::any_of(topics_, is_next_partition);
 }
 
 void TopicChecker::remove(TopicId id, Index index) {
@@ -112,6 +143,11 @@ void TopicChecker::check_missing(const std::string& name, TopicId id, const Comm
 }
 
 void TopicChecker::check_table(const state::TopicTable& table) const {
+    table.visit({}, [&](const state::NamedTopic& topic) {
+        if (base_name_of(topic.name) != topic.name && !topics_.contains(topic.record.id))
+            fail_run("entry {} has added {}, but is no request for that partition", creation_index(topic.record.id),
+                     topic.name);
+    });
     if (table.size() != ids_.size()) fail_run("a member has {} topics, expected {}", table.size(), ids_.size());
     for (const auto& [name, id] : ids_) {
         const state::TopicRecord* record = table.find(name);

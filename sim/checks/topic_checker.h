@@ -1,5 +1,6 @@
 // An independent model of the topics in the committed log (P11). Each committed batch must continue its topic without a
 // gap and must precede the topic's deletion. ClientOracle and TopicReader compare what clients observe with this model.
+// From feature level 7 on, only a request for partitions may add a name that ends in `:NUMBER`.
 #pragma once
 
 #include <functional>
@@ -8,7 +9,12 @@
 #include <vector>
 
 #include "base/entry.h"
+#include "base/features.h"
 #include "state/topic_table.h"
+
+namespace raftd::pb {
+class CreateTopics;
+}
 
 namespace raftd::sim {
 
@@ -42,7 +48,9 @@ public:
         bool operator==(const TopicPosition&) const = default;
     };
 
-    explicit TopicChecker(uint64_t topics_max) : topics_max_(topics_max) {}
+    /// `feature_level` is that of the genesis.
+    explicit TopicChecker(uint64_t topics_max, uint32_t feature_level = feature_level_max())
+        : topics_max_(topics_max), feature_level_(feature_level) {}
 
     /// If set, is called with each committed command and each committed batch that has a topic.
     std::function<void(const EntryHeader& header, ByteView body)> on_entry;
@@ -68,14 +76,21 @@ public:
     /// Throws Violation unless a request that began at `since` may fail with `no_topic`. `id` is kNoTopic if the
     /// request failed while looking up `name`.
     void check_missing(const std::string& name, TopicId id, const CommitMark& since) const;
+    /// Returns true if only requests for partitions can add names that end in `:NUMBER`.
+    bool reserves_partition_names() const;
+    /// Returns true if a request that began at `since`, and is no request for partitions, may be refused because it
+    /// would create `name`.
+    bool may_refuse_name(const std::string& name, const CommitMark& since) const;
     /// Throws Violation unless `table`, which must reflect the entire committed log, matches the model.
     void check_table(const state::TopicTable& table) const;
 
 private:
     void apply_batch(const EntryHeader& header);
     void apply_command(Index index, const std::string& body);
+    bool may_add(const pb::CreateTopics& request, const std::string& name) const;
 
     uint64_t topics_max_;
+    uint32_t feature_level_;
     std::map<uint64_t, std::pair<EntryHeader, std::string>> uncommitted_;  // by chain value, with the body
     std::map<TopicId, Topic> topics_;
     std::map<std::string, TopicId> ids_;    // IDs of the topics that are not deleted

@@ -196,7 +196,7 @@ class Cluster:
         """Creates a topic that only looks like a partition of `base`, by deleting the partition before it."""
         listed = {topic["name"] for topic in json.loads(self.run("topic", "list", base, "-o", "json").stdout)["topics"]}
         missing = [name for number in range(1, index) if (name := f"{base}:{number}") not in listed]
-        self.run("topic", "create", *missing, f"{base}:{index}")
+        self.run("topic", "create", base, "--partitions", index + 1, "--yes")
         self.run("topic", "delete", *missing, "--yes")
 
     def append_refused(self, record):

@@ -150,7 +150,7 @@ class KafkaLoad:
     def __init__(self, cluster, topic, command=LIBRDKAFKA, bootstrap=None, **timeouts):
         self.cluster, self.topic = cluster, topic
         self.topics = [topic, *(f"{topic}:{index}" for index in range(1, PARTITIONS))]
-        cluster.run("topic", "create", *self.topics)
+        cluster.run("topic", "create", topic, "--partitions", PARTITIONS)
         settings = {"brokers": bootstrap or cluster.bootstrap(), "topic": topic, "partitions": PARTITIONS,
                     "request_timeout_ms": 4000, "session_timeout_ms": 10_000, **timeouts}
         self.producer, *self.consumers = (KafkaWorker(cluster, command, role, settings)

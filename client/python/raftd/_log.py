@@ -12,6 +12,7 @@ from typing import Any, Self, TypeVar
 from ._appends import NO_KEY_CONDITION, Append, encode_comparison
 from ._arguments import (
     TopicArgument,
+    check_number,
     check_seconds,
     check_text,
     check_topic_name,
@@ -387,16 +388,25 @@ class Log(ReadMethods, CheckpointMethods, RetentionMethods):
         check_topic_name(name)
         return self._topic_ids.parse(self._get(topic_path(name), {"first": "true"}), name)
 
-    def create_topic(self, name: str) -> Topic:
+    def create_topic(self, name: str, *, partitions: int | None = None) -> Topic:
         """Creates the topic `name` unless it exists, and returns the topic.
 
+        With `partitions`, also creates the missing ones among that many partitions, and returns partition 0. No other
+        call creates a name that ends in `:NUMBER`. Adding partitions to an existing topic requires the admin
+        permission, makes Kafka producers move keys, and makes the name alone ambiguous.
+
         Raises:
-            Refused: With the code `bad_input` if the name is invalid, or `topic_limit` if there are too many topics.
+            Refused: With the code `bad_input` if the name is invalid, `topic_limit` if there are too many topics, or
+                `conflict` if the topic has more partitions.
             Error: With the code `unknown_outcome` if the topic may have been created.
         """
         check_topic_name(name)
-        document = self._get_producer().gateways.change("PUT", topic_path(name), None, Deadline(self._timeout))
-        return self._topic_ids.parse(document, name)
+        query = None
+        if partitions is not None:
+            check_number("partitions", partitions)
+            query = {"partitions": partitions}
+        document = self._get_producer().gateways.change("PUT", topic_path(name), query, Deadline(self._timeout))
+        return self._topic_ids.parse(document, name if partitions is None else None)
 
     def delete_topic(self, topic: str | Topic) -> None:
         """Deletes a topic and its cursors, and ends its readers. The records leave gaps in the log.

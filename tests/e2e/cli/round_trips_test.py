@@ -19,7 +19,8 @@ WITH_RULES = 3  # the field number in RetentionRequest
 class RoundTrips(unittest.TestCase):
     def setUp(self) -> None:
         self.cluster = self.enterContext(Cluster(1, gateways=0))
-        self.ids = {topic["name"]: topic["id"] for topic in self.query("topic", "create", *PARTITIONS)["topics"]}
+        created = self.query("topic", "create", "t", "--partitions", COUNT)
+        self.ids = {topic["name"]: topic["id"] for topic in created["topics"]}
 
     def query(self, *arguments: object) -> dict:
         return json.loads(self.cluster.run(*arguments, "-o", "json").stdout)

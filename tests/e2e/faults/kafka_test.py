@@ -155,7 +155,7 @@ class KafkaTest(unittest.TestCase):
 
     def create_topic(self, partitions):
         """Creates TOPIC and returns a producer for it."""
-        self.cluster.run("topic", "create", TOPIC, *(f"{TOPIC}:{index}" for index in range(1, partitions)))
+        self.cluster.run("topic", "create", TOPIC, "--partitions", partitions)
         return Producer(self.bootstrap, partitions)
 
     def kill_gateway(self, name):

@@ -146,9 +146,7 @@ class World:
                      for size in self.random.choices(paddings, k=self.random.randint(1, 6))]
             pairs += [(self.random.choice("abc"), None)] * (self.random.random() < 0.4)  # a tombstone
             batch = self.model.unread[pairs[0][1]] = Batch(topic or self.pick_topic(), pairs, self.cluster.offset_s)
-            if ":" in batch.topic.name and not batch.topic.exists:  # A tenant may not add partitions.
-                base, index = partition_of(batch.topic.name)
-                self.create_topics([name_of(base, each) for each in range(index + 1)])  # Partitions have no gaps.
+            self.complete_partitions(partition_of(batch.topic.name)[0])  # No append creates a partition.
             host = self.random.choice([*self.cluster.names, self.cluster.victim, self.cluster.victim]) or "n1"
             sending = self.pool.submit(self.cluster.append, via, host, self.tenant, batch.topic.name, pairs,
                                        not self.model.is_visible_to_kafka(batch.topic.name))
@@ -172,10 +170,19 @@ class World:
         until(lambda: self.append(topic, paddings) or len(topic.records) >= length,
               f"{topic.name} has {length} records")
 
-    def create_topics(self, names=None):
-        names = names or TOPICS[self.tenant]
-        self.admin("topic", "create", *names)
-        for name in names:
+    def complete_partitions(self, name):
+        """Creates the missing partitions of `name`, if that is a topic with several."""
+        partitions = [topic for topic in self.model.topics.values() if partition_of(topic.name)[0] == name]
+        if len(partitions) > 1 and not all(topic.exists for topic in partitions):
+            self.admin("topic", "create", name, "--partitions", len(partitions), "--yes")
+            for topic in partitions:
+                topic.exists = True
+
+    def create_topics(self):
+        for name in TOPICS[self.tenant]:
+            self.complete_partitions(name)
+        self.admin("topic", "create", *TOPICS[self.tenant])
+        for name in TOPICS[self.tenant]:
             self.model.topics[name].exists = True
 
     def delete_topic(self):
@@ -191,6 +198,7 @@ class World:
         self.change_rule(pattern, self.random.choice([COMPACT, COMPACT, LONG_AGE, ("--forever",), None]))
 
     def change_rule(self, pattern, rule):
+        self.complete_partitions(pattern)  # A new rule is refused while a partition is behind a gap.
         self.admin("retention", "set", "--topic", pattern, *rule or ["--remove"], "--yes", allowed=[] if rule else [6])
         self.model.rules[pattern] = rule
         self.model.apply_retention()

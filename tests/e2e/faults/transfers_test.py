@@ -280,7 +280,7 @@ class Transfers(unittest.TestCase):
 
     def test_separate_appends_are_detected(self):
         with Cluster(1) as cluster, self.assertRaises(TornTransfer):
-            cluster.run("topic", "create", *ACCOUNTS)
+            cluster.run("topic", "create", ACCOUNTS[0], "--partitions", len(ACCOUNTS))
             with SplittingTellers([cluster.url()] * 2, "split") as tellers:
                 tellers.progress(500)
 

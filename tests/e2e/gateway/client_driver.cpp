@@ -46,6 +46,13 @@ struct Request {
 // Each operation writes the words of its result to `out`, and throws Exception if the request fails.
 using Operation = void (*)(Client& client, const Request& request, std::ostream& out);
 
+void create_topic(Client& client, const Request& request, std::ostream& /*out*/) {
+    if (const std::optional<uint64_t> count = request.number("partitions"))
+        client.create_partitions(request.text("topic"), static_cast<uint32_t>(*count)).value();
+    else
+        client.create_topics({request.text("topic")}).value();
+}
+
 void append(Client& client, const Request& request, std::ostream& out) {
     Record record{.data = request.text("data")};
     AppendOptions options{.topic = request.scope()};
@@ -124,8 +131,7 @@ Operation find_operation(const std::string& name) {
         {"delete_rule", [](Client& client, const Request& request,
                            std::ostream&) { client.delete_retention_rule(request.text("pattern")).value(); }},
         {"set_policy", set_policy},
-        {"create_topic", [](Client& client, const Request& request,
-                            std::ostream&) { client.create_topics({request.text("topic")}).value(); }},
+        {"create_topic", create_topic},
         {"delete_topic", [](Client& client, const Request& request,
                             std::ostream&) { client.delete_topics({request.text("topic")}).value(); }},
         {"topic",

@@ -97,6 +97,7 @@ class Keys(RecordsTest):
         self.click("#records a.key")
         self.wait_for_text("#heading", "History of k in t")
         self.wait_for_records(["kbefore"])
+        self.cluster.run("topic", "create", "t", "--partitions", 2, "--yes")
         self.append([{"topic": "t:1", "key": "k", "data": "after"}])
         self.wait_for_records(["kafter", "kbefore"])
 
@@ -111,6 +112,7 @@ class Keys(RecordsTest):
 
     @long_tier
     def test_lists_the_cursors_of_the_patterns_that_cover_a_topic(self):
+        self.cluster.run("topic", "create", "audit", "--partitions", 2)
         self.append({"topic": topic, "data": "a"} for topic in ("audit/login", "audit", "audit:1"))
         for name, scope in (("archive", "audit/*"), ("partitions", "audit@*"), ("other", "mail/*")):
             self.cluster.run("cursor", "set", name, "first", "--topic", scope)

@@ -55,7 +55,7 @@ class Groups(GroupTest):
     @fast_tier
     def test_a_consumer_continues_where_a_reset_has_moved_its_group(self):
         run = self.cluster.run
-        run("topic", "create", "orders", "orders:1", "orders:2")
+        run("topic", "create", "orders", "--partitions", 3)
         run("append", "--topic", "orders", "a", "b")
         run("append", "--topic", "orders:1", "c")
         run("append", "--topic", "refunds", "r")
@@ -162,7 +162,8 @@ class WithoutGateway(GroupTest):
 class LimitedCredentials(GroupTest):
     def test_a_limited_client_sees_and_changes_only_its_own_offsets(self):
         self.cluster = cluster = self.enterContext(KafkaCluster(1, flags=["--tls"]))
-        cluster.run("topic", "create", "shop-a", "shop-a:1", "bank-a")
+        cluster.run("topic", "create", "shop-a", "--partitions", 2)
+        cluster.run("topic", "create", "bank-a")
         for name, topic in (("shop-g", "shop-a"), ("shop-g", "bank-a"), ("bank-g", "shop-a")):
             cluster.run("group", "reset", name, "end", "--topic", topic, "--yes")
         cluster.run("append", "--topic", "shop-a:1", "x")
@@ -202,7 +203,7 @@ class Outage(GroupTest):
 
     def test_a_command_that_has_changed_offsets_does_not_report_that_nothing_was_changed(self):
         self.cluster = cluster = self.enterContext(KafkaCluster(1))
-        cluster.run("topic", "create", "t", "t:1")
+        cluster.run("topic", "create", "t", "--partitions", 2)
         for remaining, message in ((1, "changed at least 1 of 2 offsets"), (0, "changed all offsets")):
             cluster.run("start")
             cluster.run("group", "reset", "g", "first", "--topic", "t", "--yes")
@@ -227,7 +228,7 @@ class ManyOffsets(GroupTest):
 
     def test_totals_cover_all_pages(self):
         self.cluster = cluster = self.enterContext(KafkaCluster(1))
-        cluster.run("topic", "create", "t", *(f"t:{i}" for i in range(1, 1000)))
+        cluster.run("topic", "create", "t", "--partitions", 1000)
         for topic in ("t", "t:999"):
             cluster.run("append", "--topic", topic, "x")
         expected = [(f"g{i:02}", 1000, 2) for i in range(11)]  # a page has 10,000 offsets

@@ -67,6 +67,7 @@ class CompleteReads(unittest.TestCase):
 
     def test_the_bare_name_of_a_partitioned_topic_is_refused(self):
         self.assertEqual(self.request("POST", "records?topic=t", b"zero")[0], 200)  # The gateway caches the ID.
+        self.run_line("topic create t --partitions 2 --yes")
         self.run_line("append --topic t:1 one")
         keyed = '{"topic":"t","key":"k","data":"x"}\n'
         atomic = '{"topic":"u","data":"x"}\n' + keyed
@@ -139,7 +140,7 @@ class CompleteReads(unittest.TestCase):
     @long_tier
     def test_a_writer_with_keys_notices_a_new_partition(self):
         self.log.append("x", key="k", topic="t")
-        self.run_line("topic create t:1")
+        self.run_line("topic create t --partitions 2 --yes")
         until(lambda: self.request("POST", "records?topic=t&record_key=k", b"x")[0] == 400, "the name is refused")
 
     def test_deleted_records_are_omitted_at_once_except_from_a_hold_onward(self):

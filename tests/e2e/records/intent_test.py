@@ -35,9 +35,6 @@ class Intent(unittest.TestCase):
     def test_a_topic_behind_a_missing_partition_is_separate(self):
         self.run_line("topic create t u --partitions 2")
         self.run_line("topic create user")
-        self.assertRegex(self.run_line("append a --topic user:42", check=2).stderr,
-                         "not one of its partitions\n.*pass user and all its partitions, from user:1 on")
-        self.assertEqual(self.http("POST", "/v1/records?topic=user:42", b"a")[0], 400)
         for base, index in ("t", 3), ("u", 3), ("user", 42):
             self.cluster.create_behind_gap(base, index)
 

@@ -115,7 +115,8 @@ class Keys(unittest.TestCase):
     def test_description_has_the_settings_that_are_stored_as_text(self):
         texts = {'a"b': '\\"}', "compression.type": "gzip", "segment.ms": "5"}
         self.create_topic("t", texts=texts.items())
-        self.run_("topic", "create", "t:1", "plain")
+        self.run_("topic", "create", "t", "--partitions", 2, "--yes")
+        self.run_("topic", "create", "plain")
         self.assertIn('other settings  a"b=\\"} compression.type=gzip segment.ms=5\n',
                       self.run_("topic", "describe", "t").stdout)
         self.assertEqual(self.document("topic", "describe", "t")["other_settings"], texts)

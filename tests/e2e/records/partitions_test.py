@@ -12,7 +12,7 @@ from tests.harness.kafka import KafkaCluster
 from tests.harness.kafka_wire import Client
 from tests.harness.terminal import run_on_tty
 
-SIMILAR = ("t-old", "t2", "t:0", "t:01", "t:7:2", "t:x")
+SIMILAR = ("t-old", "t2", "t:0", "t:01", "t:7:x", "t:x")
 
 
 class Partitions(unittest.TestCase):
@@ -28,17 +28,19 @@ class Partitions(unittest.TestCase):
     def names(self):
         return [topic["name"] for topic in self.document("topic list")["topics"]]
 
-    def test_create_is_repeatable_and_never_changes_the_number_of_partitions(self):
+    def test_create_is_repeatable_and_never_changes_the_number_of_partitions_unasked(self):
         self.assertEqual(self.run_line("topic create t --partitions 3").stdout, "created topic t with 3 partitions\n")
         self.assertIn("t already exists with 3", self.run_line("topic create t --partitions 3").stdout)
         self.assertEqual([(topic["name"], topic["created"])
                           for topic in self.document("topic create t u --partitions 3")["topics"]],
                          [("t", False), ("t:1", False), ("t:2", False), ("u", True), ("u:1", True), ("u:2", True)])
-        for count in (1, 4):
-            self.assertIn("with 3 partitions", self.run_line(f"topic create t --partitions {count}", check=7).stderr)
+        self.assertIn("with 3 partitions", self.run_line("topic create t --partitions 1", check=7).stderr)
+        self.assertIn("t from 3 to 4", self.run_line("topic create t --partitions 4", check=2).stderr)
         self.run_line("topic delete u@0 --yes")
-        for count in (3, 2, 1):
-            self.assertIn("u:1 already exists", self.run_line(f"topic create u --partitions {count}", check=7).stderr)
+        self.assertIn("the existing u:1", self.run_line("topic create u --partitions 3", check=2).stderr)
+        for count in (2, 1):
+            self.assertIn(f"u:{count} already exists",
+                          self.run_line(f"topic create u --partitions {count} --yes", check=7).stderr)
         for arguments in ("v --partitions 0", "v --partitions 1025", "v a/b --partitions 2", "t:1 --partitions 2",
                           "v" * 250 + " --partitions 2"):
             self.run_line("topic create " + arguments, check=2)
@@ -47,13 +49,13 @@ class Partitions(unittest.TestCase):
                       self.run_line("topic create a b t c --partitions 2", check=7).stderr)
 
     def test_list_and_describe_show_one_topic(self):
-        self.run_line("topic create a/b c/d:1 t-old")
+        self.run_line("topic create a/b c/d:x t-old")
         self.assertNotIn("partitions", self.run_line("topic list").stdout.lower() + str(self.document("topic list")))
         self.run_line("topic create t --partitions 12")
         self.cluster.create_behind_gap("t", 13)
         self.run_line("append --topic t:10 a b")
         self.assertEqual([line.split() for line in self.run_line("topic list").stdout.splitlines()[1:]],
-                         [["a/b", "1", "1"], ["c/d:1", "1", "1"], ["t", "12", "1", "to", "3"], ["t-old", "1", "1"],
+                         [["a/b", "1", "1"], ["c/d:x", "1", "1"], ["t", "12", "1", "to", "3"], ["t-old", "1", "1"],
                           ["t:13", "1", "1"]])
         partitions = ["t"] + [f"t:{index}" for index in range(1, 12)]
         listed = {topic["name"]: topic for topic in self.document("topic list")["topics"]}
@@ -85,6 +87,7 @@ class Partitions(unittest.TestCase):
         self.assertEqual((done.stdout, done.stderr), ("t:2\nt\nt:1\n", ""))
         consume = "tail --topic t --all-partitions --cursor c --exec cat"
         self.assertEqual(self.run_line(consume).stdout, "t:2tt:1")
+        self.run_line("topic create t --partitions 4 --yes")
         self.run_line("append --topic t:3 later")
         self.assertEqual(self.run_line(consume).stdout, "later")
         self.run_line("cursor delete c --topic t@*")
@@ -131,9 +134,9 @@ class Partitions(unittest.TestCase):
         """The new partition would remain, and its records would return with the name."""
         self.run_line("topic create t --partitions 2")
         self.run_line("topic create u")
-        for argument, added, exit_code in ("t@*", "t:2", 7), ("u", "u:1", 2):
-            def add_and_confirm(added=added):
-                self.run_line(f"append --topic {added} x")
+        for argument, growth, exit_code in ("t@*", "t --partitions 3", 7), ("u", "u --partitions 2", 2):
+            def add_and_confirm(growth=growth):
+                self.run_line(f"topic create {growth} --yes")
                 return "y"
 
             code, output = run_on_tty(self.cluster.dir, add_and_confirm, "topic", "delete", argument)

@@ -73,7 +73,8 @@ class TopicRetention(unittest.TestCase):
 
     def test_only_changes_that_delete_sooner_need_confirmation(self):
         self.start(1)
-        self.run_("topic", "create", "audit/a", "audit/test/b", "k", "k:1", "k2")
+        self.run_("topic", "create", "audit/a", "audit/test/b", "k2")
+        self.run_("topic", "create", "k", "--partitions", 2)
         self.assertIn("audit/a (from the default to 7 y)", self.rule("audit/*", "--age", "7y", check=2).stderr)
         self.rule("audit/*", "--age", "7y", "--yes")
         self.assertIn("  7 y (rule audit/*)\n", self.run_("topic", "describe", "audit/a").stdout)
@@ -154,6 +155,7 @@ class TopicRetention(unittest.TestCase):
         self.start(1)
         self.rule("t", "--bytes", "10KiB")
         self.assertIn("forever, at most 10 KiB per partition", self.run_("retention", "show").stdout)
+        self.run_("topic", "create", "t", "--partitions", 2)
         self.run_("append", "--topic", "t:1", "small")
         self.run_("append", "--topic", "t", "--batch", 1, *["x" * 1000] * 100)
         until(lambda: 80 < self.document("topic", "describe", "t")["first_position"] < 95, "the trim to the limit")

@@ -126,7 +126,7 @@ class Topics(unittest.TestCase):
             self.assertEqual(len(objects(cluster, "cursor", "list")), 1)
             cluster.run("cursor", "set", "c", "first", "--expect-lsn", 0)
             self.assertEqual(cluster.run("tail", "--cursor", "c", "--exec", "cat").stdout, "a")
-            cluster.run("topic", "create", "t:1")
+            cluster.run("topic", "create", "t", "--partitions", 2, "--yes")
             for line in ("tail", "get 1", "append b --key k", "cursor set c 1", "cursor get c", "cursor list",
                          "cursor delete c"):
                 self.assertIn("use t@0", cluster.run(*line.split(), "--topic", "t", check=2).stderr, line)

@@ -114,16 +114,16 @@ class Sharing(unittest.TestCase):
         run = self.certificate("writer", allow("append:written"))
         run("topic create written --partitions 2")
         run("append --topic written:1 a")
-        for line in ("topic create written:2", "append --topic written:2 a"):
-            self.assertIn("needs the admin permission", run(line, check=DENIED).stderr)
-        self.cluster.run("topic", "create", "written:2")
+        refused = run("topic create written --partitions 3 --yes", check=DENIED)
+        self.assertIn("needs the admin permission", refused.stderr)
+        self.cluster.run("topic", "create", "written", "--partitions", 3, "--yes")
         run("append --topic written:2 a")
 
     @long_tier
     def test_a_grant_for_a_name_covers_exactly_its_partitions(self):
         run = self.certificate("clicks", allow("append:clicks", "read:clicks", "admin:clicks", "cursor:clicks"))
         run("topic create clicks --partitions 2")
-        for topic in ("clicks", "clicks2", "clicks:1", "clicks:7:2"):
+        for topic in ("clicks", "clicks2", "clicks:1", "clicks:7:x"):
             self.cluster.run("append", "--topic", topic, topic)
         self.assertRegex(run("topic list").stdout, r"^NAME.*\nclicks +2 +2\n$")
         self.assertEqual(run("tail --topic clicks --all-partitions").stdout, "clicks\nclicks:1\n")

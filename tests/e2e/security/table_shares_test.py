@@ -100,7 +100,7 @@ class TableShares(unittest.TestCase):
             self.assertIn("lost unread records: bank-mailer (bank)", self.cluster.run(*command).stderr)
 
     def test_offsets_leave_room_for_a_new_group_of_another_team(self):
-        self.cluster.run("topic", "create", *(f"shop:{index}" for index in range(1, 1000)))
+        self.cluster.run("topic", "create", "shop", "--partitions", 1000, "--yes")
         codes = [self.commit("shop", f"shop-{number}", partitions=1000) for number in range(100)]
         codes += [self.commit("shop", f"shop-small-{number}", partitions=1) for number in range(128)]
         self.assertEqual(self.commit("bank", "bank-new"), 0)

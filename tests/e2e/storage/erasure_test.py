@@ -180,6 +180,7 @@ class Erasure(unittest.TestCase):
     @long_tier
     def test_trim_refuses_to_erase_a_topic_without_its_partitions(self):
         with Cluster(1) as cluster:
+            cluster.run("topic", "create", "p", "--partitions", 2)
             for topic in "p", "p:1":
                 cluster.run("append", "--topic", topic, secret(topic))
             for location in "end", "-1ms", "first":

@@ -280,7 +280,7 @@ TEST_F(SimAtomicClient, BadKeyConditionsAndIdsNameThePart) {
     EXPECT_TRUE(writer.append(records_for("a"), {.expected_keys = many}));
 
     // Keys and IDs belong to one partition, whose two names are equivalent.
-    ASSERT_TRUE(other.create_topics({"p", "p:1"}));
+    ASSERT_TRUE(other.create_partitions("p", 2));
     expect_refusal(records_for("p"), {.id = "1"}, Errc::bad_input, "ambiguous");
     expect_refusal(records_for("a"), {.expected_keys = {{"p", "k", Lsn{}}}}, Errc::bad_input, "ambiguous");
     EXPECT_TRUE(writer.append("x", {.topic = "p@0", .id = "1"}));

@@ -409,7 +409,7 @@ TEST_F(PublicConsumer, BareNameOfAPartitionedTopicIsRefused) {
     const Record keyed{.data = "a", .key = "k"};
     const auto ignore = [](const Record&) {};
     ASSERT_TRUE(api->append(keyed, {.topic = "t"}));  // caches the ID
-    ASSERT_TRUE(api->create_topics({"t:1"}));
+    ASSERT_TRUE(api->create_partitions("t", 2));
 
     EXPECT_EQ(api->append(keyed, {.topic = "t"}).error.value().code, Errc::bad_input);
     EXPECT_EQ(api->tail({.topic = "t"}).next().error().code, Errc::bad_input);

@@ -60,7 +60,9 @@ private:
 
 /// `other` changes topics without the knowledge of `gate`.
 struct SimGatewayTopics : ::testing::Test, SimFixture {
-    SimGatewayTopics() : SimFixture(1) { start_all(); }
+    explicit SimGatewayTopics(uint32_t level = feature_level_max()) : SimFixture(1, {.feature_level = level}) {
+        start_all();
+    }
     static std::string outcome(const FakeResponse& response) {
         return std::to_string(response.status) + " " + response.value("code");
     }
@@ -232,8 +234,12 @@ TEST_F(SimGatewayTopics, ARefusedNameEndsAnUploadOnlyAtItsLine) {
     EXPECT_EQ(other.get("/v1/records?format=lines&from=1").body, counted_lines(90));
 }
 
+struct SimGatewayTopicsAtLevel6 : SimGatewayTopics {
+    SimGatewayTopicsAtLevel6() : SimGatewayTopics(6) {}
+};
+
 // The output of a read has the bare name for partition 0, which is valid with a key until partition 1 exists.
-TEST_F(SimGatewayTopics, AnUploadCreatesAPartitionAfterItsTopic) {
+TEST_F(SimGatewayTopicsAtLevel6, AnUploadCreatesAPartitionAfterItsTopic) {
     const FakeResponse& upload = gate.append("format=jsonl", R"({"topic":"t","key":"a","data":"0"})"
                                                              "\n"
                                                              R"({"topic":"t:1","key":"b","data":"1"})");

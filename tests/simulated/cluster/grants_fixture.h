@@ -13,7 +13,8 @@ struct GrantsWorld : KafkaWorld {
     static constexpr uint32_t kNativeHost = 150;
     static constexpr uint64_t kProducerSlots = 512;
 
-    GrantsWorld() : GrantsWorld(cluster_options()) {}
+    explicit GrantsWorld(uint32_t feature_level) : GrantsWorld(cluster_options(feature_level)) {}
+    GrantsWorld() : GrantsWorld(feature_level_max()) {}
     explicit GrantsWorld(const sim::ClusterOptions& options) : KafkaWorld(1, options) {
         for (const int32_t number : {0, 1}) {
             network.certificates[KafkaGateway::kFirstHost + static_cast<uint32_t>(number)] = gateway_identity();
@@ -125,8 +126,9 @@ struct GrantsWorld : KafkaWorld {
     sim::RawClient native{kernel, network, kNativeHost};
 
 private:
-    static sim::ClusterOptions cluster_options() {
+    static sim::ClusterOptions cluster_options(uint32_t feature_level) {
         sim::ClusterOptions options;
+        options.feature_level = feature_level;
         options.state.producers_max = kProducerSlots;
         return options;
     }

@@ -114,7 +114,7 @@ const TextProbe kNativeProbes[] = {
     {kAppend | kAnyTenant, "query_producer { name: '@.p' }"},
     {kAppend, "create_topics { names: '@.t' }", "@.t"},
     {kAppend, "create_topics { names: '@.t' settings { retention_ms: 1000 } }", "@.t"},
-    {kAppend, "create_topics { names: ['shop.shared', '@.u:1'] }"},
+    {kAppend, "create_topics { names: ['shop.shared', '@.u', '@.u:1'] creates_partitions: true }"},
     {kAdmin, "delete_topics { topics { id: $topic } }", "@.t"},
     {kAdmin, "delete_topics { topics { id: $topic name: 'shop.t' } }", "@.t"},
     {kTopicGrant, "get_topics {}", "@.t"},

@@ -113,10 +113,10 @@ TEST_F(SimGrants, AddingAPartitionNeedsAdminOnEveryInterface) {
         SCOPED_TRACE(permissions);
         const Principal appender = identity("writer", permissions);
         connect_native(appender);
-        for (const char* names : {"'audit:1'", "'audit:7'", "['audit', 'audit:1']"})
-            EXPECT_EQ(code_of(call(fmt::format("create_topics {{ names: {} }}", names))), Errc::denied);
-        EXPECT_EQ(http(appender, "PUT /v1/topics/audit:1").status, 403);
-        EXPECT_EQ(http(appender, "POST /v1/records?topic=audit:1", "a").status, 403);
+        EXPECT_EQ(code_of(call("create_topics { names: ['audit', 'audit:1'] creates_partitions: true }")),
+                  Errc::denied);
+        EXPECT_EQ(http(appender, "PUT /v1/topics/audit?partitions=2").status, 403);
+        EXPECT_EQ(http(appender, "POST /v1/records?topic=audit:1", "a").status, 400);
         EXPECT_EQ(grow(appender, 2), ErrorCode::topic_authorization_failed);
         EXPECT_EQ(connect(gate, appender).create({"audit", 2}), ErrorCode::topic_already_exists);
         EXPECT_TRUE(call("create_topics { names: 'audit' settings { retention_ms: 1000 } }").has_topics());
@@ -125,24 +125,35 @@ TEST_F(SimGrants, AddingAPartitionNeedsAdminOnEveryInterface) {
     EXPECT_EQ(topics.find("audit:1"), nullptr);
     EXPECT_EQ(topics.describe(topics.find("audit")->id)->details.settings, state::TopicSettings{});
     EXPECT_EQ(grow(identity("owner", "append:audit+admin:audit"), 2), ErrorCode::none);
-    EXPECT_EQ(http(identity("operator", "admin"), "POST /v1/records?topic=audit:2", "a").status / 100, 2);
+    EXPECT_EQ(http(identity("operator", "admin"), "PUT /v1/topics/audit?partitions=3").status, 200);
+    EXPECT_NE(topics.find("audit:2"), nullptr);
     EXPECT_EQ(http(identity("writer", "append:audit"), "POST /v1/records?topic=audit:1", "a").status / 100, 2);
+}
+
+// Below feature level 7, an append can add a partition.
+TEST(SimGrantsAtLevel6, GatewayLendsNoAdminPermissionToAnAppend) {
+    GrantsWorld world(6);
+    world.administer(world.parse("create_topics { names: 'audit' }"));
+    EXPECT_EQ(world.http(world.identity("writer", "append+read"), "POST /v1/records?topic=audit:1", "a").status, 403);
+    EXPECT_EQ(world.http(world.identity("operator", "admin"), "POST /v1/records?topic=audit:1", "a").status, 200);
 }
 
 TEST_F(SimGrants, WriterCreatesANewTopicWithItsPartitions) {
     EXPECT_EQ(connect(gate, shop).create({"shop1", 3, {}, {{"cleanup.policy", "compact"}}}), ErrorCode::none);
     connect_native(shop);
     for (const char* attempt : {"first", "repeated"})
-        EXPECT_EQ(call("create_topics { names: ['shop2', 'shop2:1'] }").topics().topics_size(), 2) << attempt;
+        EXPECT_EQ(call("create_topics { names: ['shop2', 'shop2:1'] creates_partitions: true }").topics().topics_size(),
+                  2)
+            << attempt;
     // The leader proposes the second command before it has applied the first.
     native.send_request(parse("create_topics { names: 'shop3' }"));
-    EXPECT_EQ(code_of(call("create_topics { names: ['shop3', 'shop3:1'] }")), Errc::denied);
+    EXPECT_EQ(code_of(call("create_topics { names: ['shop3', 'shop3:1'] creates_partitions: true }")), Errc::denied);
     EXPECT_EQ(state(leader()).topics().find("shop3:1"), nullptr);
 }
 
 TEST_F(SimGrants, ListsAndSuggestionsHaveOnlyTheClientsTopics) {
-    administer(
-        parse("create_topics { names: ['a', 'a:1', 'a:x', 'ab', 'm/1', 'm/2', 'm0', 'orders', 'ordery', 'z'] }"));
+    administer(parse("create_topics { names: ['a', 'a:1'] creates_partitions: true }"));
+    administer(parse("create_topics { names: ['a:x', 'ab', 'm/1', 'm/2', 'm0', 'orders', 'ordery', 'z'] }"));
     const Principal client = identity("shop", "read:z+append:m/*+admin:a+read:m/1+cursor:ab+read:orderx+read:orders1");
     connect_native(client);
     Values names;

@@ -91,8 +91,9 @@ TEST_F(SimKafkaAdmin, RemainingPartitionDoesNotJoinANewTopicUnnoticed) {
     deletion.mutable_delete_topics()->add_topics()->set_id(raw(state(leader()).topics().find("u")->id));
     administer(deletion);
     for (const int32_t count : {1, 2}) EXPECT_EQ(client.create({"u", count}), topic_already_exists) << count;
-    pb::Request creation;  // not exclusive, like the creation by an append
+    pb::Request creation;  // not exclusive, like an automatic creation
     creation.mutable_create_topics()->add_names("u");
+    creation.mutable_create_topics()->set_creates_partitions(true);
     administer(creation);
     EXPECT_EQ(describe("u", "retention."), "");
     EXPECT_EQ(alter("u", {{"retention.ms", "-1"}}), none);

@@ -210,9 +210,11 @@ TEST_F(SimKafka, PartitionsAreCreatedAndDeletedByOneCommand) {
     EXPECT_EQ(state(leader()).topics().size(), 2u);
     EXPECT_EQ(state(leader()).retention().cursors().count(), 0u);
 
-    pb::Request creation;
-    creation.mutable_create_topics()->add_names("gap:2");
-    administer(creation);
+    ASSERT_EQ(client.create({"gap", 3}), none);
+    pb::Request deletion;
+    for (const char* name : {"gap", "gap:1"})
+        deletion.mutable_delete_topics()->add_topics()->set_id(raw(state(leader()).topics().find(name)->id));
+    administer(deletion);
     EXPECT_EQ(client.create({"gap", 3}), topic_already_exists);
     EXPECT_EQ(client.describe("gap").error, unknown_topic_or_partition);
     EXPECT_EQ(client.describe("gap", true).error, invalid_request);

@@ -193,7 +193,7 @@ TEST_F(SimTableShares, SharesHoldAcrossAnElection) {
 
 TEST(SimSettingShares, SetsOfSettingsStayWithinTheShareAndCanBeReplaced) {
     constexpr uint64_t kSetBytes = 2003, kSets = state::SettingTexts::kBytesMax / 4 / kSetBytes;
-    GrantsWorld world;
+    GrantsWorld world(6);  // the last feature level at which a request can name a partition alone
     const auto settings = [](uint64_t set) {
         return fmt::format("settings {{ texts {{ name: 'n' value: '{:2000}' }} }}", set);
     };

@@ -122,7 +122,8 @@ std::vector<pb::Command> all_sample_commands() {
           "request { note_clock { open { steady_ms: 1 idle_ms: 2 } } }",
           "request { create_topics { keeps_partition_counts: true } }",
           "request { delete_checkpoint { only_if_incomplete: true } }",
-          "request { open_producer { holder: 2 } }"})
+          "request { open_producer { holder: 2 } }",
+          "request { create_topics { creates_partitions: true } }"})
         EXPECT_TRUE(google::protobuf::TextFormat::ParseFromString(text, &commands.emplace_back())) << text;
     return commands;
 }

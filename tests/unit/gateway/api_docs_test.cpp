@@ -137,8 +137,7 @@ The guide to [topics](../guides/topics.md) explains names and partitions.
 - Even a `stale` read needs a leader, unless the gateway has used the topic recently.
 - A read that follows a missing topic returns 200 without `Raftd-Topic-Id` and waits for the topic, unless it has a
   `topic_id`. `last` and `from=end` then start at position 1. Any other read of a missing topic fails with 404.
-- Creating `t:1` while `t` exists adds a partition, which moves keys. That requires `admin` for the topic, even in an
-  append.
+- Only `PUT /v1/topics/t?partitions=N` creates a name such as `t:1`. Any other request for a new one fails with 400.
 
 **A name that is deleted and created again is a new topic**, with a new ID and positions that start at 1. To stay with
 one topic, pass its ID as `topic_id`. The ID is in the response to an append and in the `Raftd-Topic-Id` header of a

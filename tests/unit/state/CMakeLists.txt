@@ -4,6 +4,7 @@ raftd_add_unit_tests(state core
         cleaning_test.cpp
         clock_history_test.cpp
         ownership_test.cpp
+        partition_names_test.cpp
         position_marks_test.cpp
         producer_epochs_test.cpp
         retention_bounds_test.cpp

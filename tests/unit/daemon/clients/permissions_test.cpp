@@ -198,6 +198,7 @@ TEST_F(PermissionsTest, LargeRequestsAreParsedForAdminsOnly) {
     const auto is_creation_denied = [&](const Permissions& permissions, uint64_t count) {
         pb::Request large;
         for (uint64_t i = 0; i < count; ++i) large.mutable_create_topics()->add_names("not a name");
+        large.mutable_create_topics()->set_creates_partitions(true);
         harness.reconnect_client(make_principal(permissions));
         return harness.rpc(large).error().code() == static_cast<uint32_t>(Errc::denied);
     };

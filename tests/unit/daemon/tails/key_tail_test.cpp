@@ -229,6 +229,7 @@ TEST_P(KeyTails, EndMovesWhenCompactionPassesIt) {
 }
 
 TEST_P(KeyTails, RefusesBareNamesAndInvalidRequests) {
+    ASSERT_TRUE(rpc("create_topics { names: ['t', 't:1'] creates_partitions: true }").has_topics());
     const TopicId first = create("t"), second = create("t:1");
     put(first, {"k"}), put(second, {"k"});
     EXPECT_EQ(read_key("t", "k", {.options = proto::kTailBareName}), refused(Code::partitioned));
