@@ -9,6 +9,7 @@ raftd_add_library(raftd_state PCH raftd_fmt_pch
         command.cpp
         cursor_table.cpp
         deleted_topics.cpp
+        dropped_names.cpp
         evicted_producers.cpp
         gateway_registry.cpp
         later_entries.cpp

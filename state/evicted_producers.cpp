@@ -11,7 +11,7 @@ namespace {
 
 // Estimated size of the nodes in both maps.
 constexpr uint64_t kEvictedProducerBytes = 128 + 48;
-// If more owners than this lose a name, the names of all owners count as incomplete.
+// The losses of this many owners are tracked. Beyond that, any owner may have lost a name.
 constexpr uint64_t kIncompleteOwnersMax = 1024, kIncompleteOwnerBytes = 48;
 
 uint64_t hash_name(std::string_view name) { return checksum(as_bytes(name)); }
@@ -41,15 +41,31 @@ std::optional<uint64_t> EvictedProducers::find_owner_to_drop() const {
     return std::ranges::max_element(tally_.amounts(), {}, [](const auto& entry) { return entry.second; })->first;
 }
 
-void EvictedProducers::enforce_limit() {
+void EvictedProducers::enforce_limit(uint32_t feature_level) {
     while (const std::optional<uint64_t> owner = find_owner_to_drop()) {
-        drop(names_.lower_bound({*owner, 0})->first);
-
-        // From now on, an unknown name of this owner is not necessarily new. If the set of such owners is full, that
-        // applies to all owners.
-        if (incomplete_owners_.size() < kIncompleteOwnersMax) incomplete_owners_.insert(*owner);
-        incomplete_ |= !incomplete_owners_.contains(*owner);
+        const auto oldest = names_.lower_bound({*owner, 0});
+        note_loss(*owner, oldest->second.name_hash, feature_level);
+        drop(oldest->first);
     }
+}
+
+/// Records that an unknown name of `owner` is no longer necessarily new. An earlier unrecorded loss stays.
+void EvictedProducers::note_loss(uint64_t owner, uint64_t name_hash, uint32_t feature_level) {
+    const Loss loss = feature_level >= kDroppedNamesLevel ? Loss::filtered : Loss::unrecorded;
+    if (losses_.size() < kIncompleteOwnersMax) losses_.try_emplace(owner, loss);
+    if (loss == Loss::filtered)
+        dropped_.add(name_hash);
+    else
+        incomplete_ |= !losses_.contains(owner);
+}
+
+bool EvictedProducers::may_have_dropped(uint64_t owner, std::string_view name) const {
+    const auto loss = losses_.find(owner);
+    if (incomplete_ || (loss != losses_.end() && loss->second == Loss::unrecorded)) return true;
+
+    // All owners share the filter, so one that fills it must not affect those that have lost nothing.
+    const bool may_have_lost = loss != losses_.end() || losses_.size() == kIncompleteOwnersMax;
+    return may_have_lost && dropped_.may_contain(hash_name(name));
 }
 
 void EvictedProducers::cut_off(Index last) {
@@ -77,12 +93,12 @@ const EvictedProducer* EvictedProducers::find(std::string_view name) const {
 
 uint64_t EvictedProducers::memory_bytes() const {
     return names_.size() * kEvictedProducerBytes + by_hash_.bucket_count() * sizeof(void*) +
-           incomplete_owners_.size() * kIncompleteOwnerBytes;
+           losses_.size() * kIncompleteOwnerBytes + dropped_.memory_bytes();
 }
 
 uint64_t EvictedProducers::memory_bytes_max(uint64_t names_max) {
     return names_max * (kEvictedProducerBytes + 2 * sizeof(uint64_t)) + kIncompleteOwnersMax * kIncompleteOwnerBytes +
-           (1u << 10);
+           DroppedNames(names_max).memory_bytes_max() + (1u << 10);
 }
 
 void EvictedProducers::encode_into(StateHeader& header) const {
@@ -91,22 +107,29 @@ void EvictedProducers::encode_into(StateHeader& header) const {
     header.evicted_incomplete = incomplete_;
 }
 
-void EvictedProducers::encode_into(StoreBatch& content) const {
+uint64_t EvictedProducers::encode_into(StoreBatch& content) const {
     const auto next = content.keys.lower_bound(state_key(kEvictedProducerKeys, 0));
     for (const auto& [key, name] : names_)
         content.keys.emplace_hint(next, state_key(kEvictedProducerKeys, key.number),
                                   encode_evicted_producer(name, key.owner));
-    for (uint64_t owner : incomplete_owners_) content.keys[state_key(kForgottenNameKeys, owner)] = "";
+    for (const auto& [owner, loss] : losses_)
+        content.keys[state_key(kForgottenNameKeys, owner)] = encode_name_loss(loss);
+    dropped_.encode_into(content);
+    return names_.size() * kKeyWork + dropped_.memory_bytes() / kEncodedBytesPerWork;
 }
 
-bool EvictedProducers::load(const StateHeader& header, const std::map<Key, EvictedProducer>& names,
-                            const std::set<uint64_t>& incomplete_owners) {
+bool EvictedProducers::load(const StateHeader& header, Stored stored) {
     last_number_ = header.evicted_last_number;
     incomplete_ = header.evicted_incomplete != 0;
-    names_ = names;
-    incomplete_owners_ = incomplete_owners;
+    names_ = std::move(stored.names);
+    losses_ = std::move(stored.losses);
 
-    if (incomplete_owners_.size() > kIncompleteOwnersMax) return false;
+    for (const auto& [number, block] : stored.filter_blocks)
+        if (header.feature_level < kDroppedNamesLevel || !dropped_.decode_block(number, block)) return false;
+    for (const auto& [owner, loss] : losses_)
+        if (loss == Loss::filtered && dropped_.empty()) return false;
+
+    if (losses_.size() > kIncompleteOwnersMax) return false;
     for (const auto& [key, name] : names_) {
         if (key.number == 0 || key.number > last_number_ || !by_hash_.emplace(name.name_hash, key).second) return false;
         tally_.add(key.owner);

@@ -149,7 +149,7 @@ ProducerResult ProducerRegistry::apply_command(const EntryHeader& header, const 
     result.evicted = std::move(evicted_ids);
 
     // Limit the remembered names only now, because the command may have reopened one of them.
-    evicted_.enforce_limit();
+    evicted_.enforce_limit(feature_level);
     return result;
 }
 
@@ -209,7 +209,7 @@ void ProducerRegistry::restore_history(Producer& added) {
         if (evicted->last_result.index != 0 && evicted->last_sequence == added.last_sequence)
             add_result(added, {evicted->last_result});
     } else {
-        added.history_unknown = !added.name.empty() && evicted_.is_incomplete(added.owner);
+        added.history_unknown = !added.name.empty() && evicted_.may_have_dropped(added.owner, added.name);
     }
 
     // The name is in use again.
@@ -351,10 +351,10 @@ void ProducerRegistry::remember_name(const Producer& producer) {
                  producer.result_of(producer.last_sequence));
 }
 
-void ProducerRegistry::cut_off(Index last) {
+void ProducerRegistry::cut_off(Index last, uint32_t feature_level) {
     for (const auto& [id, producer] : all()) remember_name(producer);
     evicted_.cut_off(last);
-    evicted_.enforce_limit();
+    evicted_.enforce_limit(feature_level);
 
     last_found_ = nullptr;
     by_id_.clear();
@@ -517,7 +517,7 @@ bool ProducerRegistry::load(StoredProducers stored, const StateHeader& header, I
         if (!producer.name.empty() && find(producer.name, producer.is_proxied) != nullptr) return false;
         add(std::move(producer));
     }
-    return evicted_.load(header, stored.evicted, stored.incomplete_owners);
+    return evicted_.load(header, std::move(stored.evicted));
 }
 
 }  // namespace raftd::state

@@ -138,8 +138,7 @@ struct StoredProducers {
     std::map<uint64_t, Producer> producers;                // by ID, without their results
     std::map<uint64_t, std::vector<BatchResult>> results;  // by the ID of their producer
     std::map<uint64_t, EpochHistory> epochs;               // by the ID of their producer
-    std::map<EvictedProducers::Key, EvictedProducer> evicted;
-    std::set<uint64_t> incomplete_owners;  // see EvictedProducers::is_incomplete()
+    EvictedProducers::Stored evicted;
 };
 
 /// Holds the ordinary and the proxied producers. Updates are deterministic. All costs are in the unit of
@@ -164,7 +163,7 @@ public:
     uint64_t finish_entry(Index index, uint64_t results_before, uint32_t feature_level);
     /// Removes all producers, for a restore that keeps the log up to `last`. A name keeps its history if that ends at
     /// or before `last`, and otherwise gets kLostCount.
-    void cut_off(Index last);
+    void cut_off(Index last, uint32_t feature_level);
 
     /// Returns the producer with this ID, or nullptr if there is none.
     const Producer* find(uint64_t id) const;

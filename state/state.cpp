@@ -528,10 +528,7 @@ uint64_t State::encode_step(StateEncoding& encoding) const {
             if (encoding.next_cursor.empty()) encoding.next_part = Part::evicted;
             return std::min(retention_.cursors().count(), kCursorsPerStep) * 2 * kKeyWork;
 
-        case Part::evicted:
-            producers_.evicted().encode_into(content);
-            encoding.next_part = Part::setting_texts;
-            return producers_.evicted().size() * kKeyWork;
+        case Part::evicted: encoding.next_part = Part::setting_texts; return producers_.evicted().encode_into(content);
 
         case Part::setting_texts:
             texts_.encode(store);

@@ -151,6 +151,15 @@ uint64_t evicted_owner_of(std::string_view value) {
     return reader.get<uint64_t>();
 }
 
+std::string encode_name_loss(EvictedProducers::Loss loss) {
+    return loss == EvictedProducers::Loss::filtered ? "\1" : "";
+}
+
+std::optional<EvictedProducers::Loss> decode_name_loss(std::string_view value) {
+    if (value.empty()) return EvictedProducers::Loss::unrecorded;
+    return value == "\1" ? std::optional(EvictedProducers::Loss::filtered) : std::nullopt;
+}
+
 std::string encode_owner_info(const OwnerInfo& info) { return encode_struct(info.topics_max).append(info.name); }
 
 std::optional<OwnerInfo> decode_owner_info(std::string_view value) {

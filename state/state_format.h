@@ -21,7 +21,8 @@
 //   q/<id><name> cursor of topic <id>, in the format of n/<name>
 //   d/<owner>    OwnerInfo: u32 limit on topics, and the name (see state/owners.h)
 //   e/<owner>    the IDs of the owner's topics, as u64s
-//   i/<owner>    present and empty if a producer name of the owner, which may be 0, has been forgotten
+//   i/<owner>    present if a producer name of the owner, which may be 0, has been dropped: EvictedProducers::Loss
+//   G/<n>        block number n of the filter of dropped producer names (see state/dropped_names.h)
 //   u/<id>       member ID that has been used; the value is empty
 //   c/<index>    body of a configuration entry
 //   m/<index>    start of an archive: ArchiveMarkRecord
@@ -170,6 +171,8 @@ std::string encode_evicted_producer(const EvictedProducerRecord& record, uint64_
 std::optional<EvictedProducerRecord> decode_evicted_producer(std::string_view value);
 /// Returns the owner that follows the EvictedProducerRecord in `value`, or 0 if there is none.
 uint64_t evicted_owner_of(std::string_view value);
+std::string encode_name_loss(EvictedProducers::Loss loss);
+std::optional<EvictedProducers::Loss> decode_name_loss(std::string_view value);
 
 std::string encode_owner_info(const OwnerInfo& info);
 std::optional<OwnerInfo> decode_owner_info(std::string_view value);

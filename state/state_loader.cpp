@@ -138,13 +138,17 @@ private:
             return mark && marks_.emplace(Index{*first}, *mark).second;
         }
 
+        EvictedProducers::Stored& evicted = producers_.evicted;
         if (auto number = parse_state_key(key, kEvictedProducerKeys)) {
             auto name = decode_evicted_producer(value);
-            return name &&
-                   producers_.evicted.emplace(EvictedProducers::Key{evicted_owner_of(value), *number}, *name).second;
+            return name && evicted.names.emplace(EvictedProducers::Key{evicted_owner_of(value), *number}, *name).second;
         }
-        if (auto owner = parse_state_key(key, kForgottenNameKeys))
-            return producers_.incomplete_owners.insert(*owner).second && value.empty();
+        if (auto owner = parse_state_key(key, kForgottenNameKeys)) {
+            const auto loss = decode_name_loss(value);
+            return loss && evicted.losses.emplace(*owner, *loss).second;
+        }
+        if (auto block = parse_state_key(key, kDroppedNameKeys))
+            return evicted.filter_blocks.emplace(*block, value).second;
 
         if (auto owner = parse_state_key(key, kTopicOwnerKeys)) return topic_owners_.emplace(*owner, value).second;
         if (auto owner = parse_state_key(key, kOwnerKeys)) {

@@ -32,7 +32,7 @@ Result<TopicLosses> State::cut_off(const LaterEntries& later, uint64_t archive_c
     topic_retention_.marks().cut_off(topics_);
     topic_retention_.sizes().cut_off(topics_);
     retention_.cut_off(at.index);
-    producers_.cut_off(at.index);
+    producers_.cut_off(at.index, feature_level_);
     configs_.erase(configs_.upper_bound(at.index), configs_.end());
     point_ = at;
     pass_earlier_losses();

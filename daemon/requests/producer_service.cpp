@@ -51,7 +51,7 @@ void add_results(pb::ProducerResponse& out, const state::Producer& producer, uin
         fill_result(*out.add_before(), *producer.result_of(last - back));
 }
 
-/// A name that may have been forgotten counts as new once it has records. Otherwise no new name could ever resume.
+/// A name that may have been forgotten counts as new once it has records. Otherwise it could never resume again.
 void fill_count(pb::ProducerResponse& out, uint64_t records, bool may_be_forgotten) {
     out.set_records(records % state::kLostCount);
     out.set_uncertain(records >= state::kLostCount || (may_be_forgotten && records == 0));
@@ -448,7 +448,8 @@ void ProducerService::send_sequence(const Requester& to, const pb::QueryProducer
     } else if (query.id() == 0) {
         const state::EvictedProducers& names = state_.producers().evicted();
         const state::EvictedProducer* evicted = names.find(name);
-        fill_count(info, evicted != nullptr ? evicted->records : 0, names.is_incomplete(owner_of(*to.caller)));
+        const bool may_be_forgotten = names.may_have_dropped(owner_of(*to.caller), name);
+        fill_count(info, evicted != nullptr ? evicted->records : 0, may_be_forgotten);
         if (evicted != nullptr) info.set_last_sequence(evicted->last_sequence);
         info.set_name(query.name());
     }

@@ -57,7 +57,8 @@ def keys_of(state_file):
     data, offset, kinds = state_file.read_bytes(), 56, set()
     while offset < len(data):
         key_bytes, value_bytes = struct.unpack_from("<II", data, offset)
-        kinds.add(data[offset + 8:][:min(key_bytes, 2)].decode())
+        key = data[offset + 8:][:key_bytes]
+        kinds.add((key[:2] if key[1:2] == b"/" else key).decode())
         offset += 8 + key_bytes + value_bytes
     return kinds
 
@@ -186,9 +187,9 @@ class DiskFormat(unittest.TestCase):
     def test_the_fixture_has_every_kind_of_file_and_key(self):
         with unpacked(self.current) as (cluster, _):
             data = cluster.dir / "n1/data"
-            # Only 12,500 removed producers create a key i/. Its value is empty, and the definitions pin its name.
+            # Only 12,500 removed producers create the keys i/ and G/. dropped_names_test.cpp pins the filter.
             self.assertEqual(keys_of(*(cluster.dir / "backup").glob("state-*")),
-                             {"n/", *state_keys().values()} - {"i/"})
+                             {"n/", *state_keys().values()} - {"i/", "G/"})
             self.assertEqual({path.name for path in data.iterdir()},
                              {"boots", "erased", "identity.toml", "keys", "origin", "snapshot", "state", "wal"})
             self.assertTrue(list(data.glob("keys/*.run")))

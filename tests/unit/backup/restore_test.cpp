@@ -224,7 +224,7 @@ TEST(Restore, RestorePointKeepsProducerNames) {
     EXPECT_EQ(state->producers().count(), 0u);
     ASSERT_NE(state->producers().evicted().find("job"), nullptr);
     EXPECT_EQ(state->producers().evicted().find("job")->records, records);
-    EXPECT_FALSE(state->producers().evicted().is_incomplete());
+    EXPECT_FALSE(state->producers().evicted().may_have_dropped(0, "job"));
 }
 
 // The state does not record how much of an upload had arrived at the restore point.

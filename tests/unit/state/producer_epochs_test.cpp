@@ -106,7 +106,7 @@ TEST(ProducerEpochs, RestoreKeepsTheCountOfANameOrMarksItForGood) {
     const Index point = log.end.index;
     for (const char* name : {"late", "late closed"}) run(log.batch(ids[name], 1, 2));
     for (const char* name : {"early closed", "late closed"}) run(log.close_producer(ids[name], 1));
-    producers.cut_off(point);
+    producers.cut_off(point, kEpochEndsLevel);
 
     // Each round opens the names, appends to them, and removes them again.
     for (uint64_t round = 0; round < 3; ++round)

@@ -66,7 +66,7 @@ TEST(State, ReopenRaisesEpochAndKeepsSequence) {
     EXPECT_EQ(fixture(fixture.log.open_producer({}, {}, 999)).producer.change, ProducerEffect::unknown);
 }
 
-// An evicted name resumes its history however long ago it was evicted. Once names beyond the limit are
+// An evicted name resumes its history however long ago it was evicted. Below level 7, once names beyond the limit are
 // forgotten, the history of every new name is unknown, because it could be one of them.
 TEST(State, EvictedNameResumesOrHasUnknownHistory) {
     state::StateLimits limits = kSmallLimits;
@@ -478,11 +478,11 @@ TEST(EvictedProducers, AFullTableDropsTheNamesOfTheLargestHolder) {
     state::EvictedProducers names(8);
     names.add(1, "oldest", 1, 1, nullptr);
     for (int number = 0; number < 8; ++number) names.add(0, std::to_string(number), 1, 1, nullptr);
-    names.enforce_limit();
+    names.enforce_limit(kFirstFeatureLevel);
     EXPECT_NE(names.find("oldest"), nullptr);
     EXPECT_EQ(names.find("0"), nullptr);
-    EXPECT_TRUE(names.is_incomplete(0));
-    EXPECT_FALSE(names.is_incomplete(1));
+    EXPECT_TRUE(names.may_have_dropped(0, "new"));
+    EXPECT_FALSE(names.may_have_dropped(1, "new"));
 }
 
 // A forged backup could otherwise make the next evicted name get a number that is already in use.

@@ -240,6 +240,7 @@ TEST_F(ProducerRequestsTest, EvictedProducerResumesByName) {
     // Only one evicted name is kept. Evicting `job` displaces `other`.
     append(open_after_idle("third"), 1);
     EXPECT_TRUE(rpc_ok(query_request("other", 0, 0)).uncertain());
+    EXPECT_FALSE(rpc_ok(query_request("new", 0, 0)).uncertain()) << "the filter of dropped names lacks it";
     EXPECT_TRUE(open_after_idle("other").uncertain()) << "its earlier appends are forgotten";
     append(rpc_ok(open_request("other")), 1);
     EXPECT_FALSE(rpc_ok(open_request("other")).uncertain()) << "its history is known after a new append";
