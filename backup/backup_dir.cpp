@@ -113,7 +113,10 @@ Result<void> check_backup_continues(const std::string& location, const snapshot:
     const bool is_continued = new_end.index == old_end.index ? new_end == old_end && next.state == previous.state
                                                              : archive == nullptr || archive->before == old_end;
     const bool is_later = new_end.term >= old_end.term && new_end.lsn_next >= old_end.lsn_next;
-    if (!is_continued || !is_later || next.genesis_hash != previous.genesis_hash)
+    // A history never loses or changes its number.
+    const bool has_other_number = previous.history != 0 && !has_same_history_number(previous, next);
+    const bool is_other_history = has_other_number || next.genesis_hash != previous.genesis_hash;
+    if (!is_continued || !is_later || is_other_history)
         return error(
             Errc::conflict,
             fmt::format("{} contains a backup of a different history: the cluster ID is the same, but the data "
@@ -126,6 +129,10 @@ Result<void> check_backup_continues(const std::string& location, const snapshot:
                  fmt::format("the backup in {} has finished round {} of cleaning, but the member only round {}",
                              location, previous.cleaning.finished, next.cleaning.finished),
                  "use --member to save the backup from another member, or try again later");
+}
+
+bool has_same_history_number(const snapshot::SnapshotManifest& previous, const snapshot::SnapshotManifest& next) {
+    return previous.history != 0 && previous.history == next.history;
 }
 
 bool is_backup_dir(io::Files& files, const std::string& path) {
@@ -346,6 +353,8 @@ Result<void> BackupDirWriter::write(ByteView bytes) {
 /// removed the entry that check_backup_continues() compares, and that backup may then be the only copy of another
 /// history.
 bool BackupDirWriter::is_same_cluster_proven() const {
+    if (has_same_history_number(*previous_, *manifest_)) return true;
+
     const LogPoint& old_end = previous_->at;
     // A backup without entries of its own has nothing to lose, and one with the same end has already been compared.
     if (old_end.index == genesis_index_ || old_end == manifest_->at) return true;

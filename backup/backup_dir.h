@@ -37,6 +37,9 @@ Result<snapshot::SnapshotManifest> parse_downloaded_manifest(std::string_view cu
 /// Errors: conflict; unavailable if `next` has finished fewer rounds of cleaning, and could bring back erased records.
 Result<void> check_backup_continues(const std::string& location, const snapshot::SnapshotManifest& previous,
                                     const snapshot::SnapshotManifest& next);
+/// Returns true if the numbers in both manifests (state/history_id.h) show that the cluster was not created again in
+/// between. A snapshot from below feature level 7 has no number, and needs other evidence.
+bool has_same_history_number(const snapshot::SnapshotManifest& previous, const snapshot::SnapshotManifest& next);
 
 // --- Backup directories.
 
@@ -66,7 +69,7 @@ public:
     struct Checks {
         /// Receives the number of bytes to download, and can cancel the save by returning an error.
         std::function<Result<void>(uint64_t bytes)> check_space;
-        /// See BackupOrigin::was_running_at(). Called only if the snapshot has nothing as old as the previous backup.
+        /// See BackupOrigin::was_running_at(). Called only if the manifests do not show that the cluster is the same.
         std::function<bool(LogTime time)> was_running_at;
         /// A save checks the frames of this many bytes of archives, or of a fixed fraction of them if that is more.
         uint64_t share_bytes_min = 256u << 20;

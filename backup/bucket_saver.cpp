@@ -113,8 +113,10 @@ private:
         TRY(manifest, parse_downloaded_manifest(info_.current(), name_, text));
         if (manifest.genesis_hash != saver_.member_.genesis()) return invalid_download_error(name_);
         if (contents_.newest) {
-            TRY_VOID(check_backup_continues(saver_.bucket_.location(), *contents_.newest->current.snapshot, manifest));
-            if (saver_.is_overtaken_) TRY_VOID(saver_.mark_gap_unless_verified());
+            const snapshot::SnapshotManifest& previous = *contents_.newest->current.snapshot;
+            TRY_VOID(check_backup_continues(saver_.bucket_.location(), previous, manifest));
+            if (saver_.is_overtaken_ && !has_same_history_number(previous, manifest))
+                TRY_VOID(saver_.mark_gap_unless_verified());
         }
 
         // The manifest's name states the entry from which on the snapshot can be restored. For a pruned snapshot, that
@@ -657,8 +659,8 @@ Result<bool> BackupOrigin::was_running_at(LogTime time) {
     return Uptime{length, WallTime{member.time_ms()}}.includes(time);
 }
 
-/// The chain cannot be compared across a gap. Unless a member has outlasted the gap, only an operator can tell whether
-/// the cluster is still the same.
+/// The chain cannot be compared across a gap. If the backup has no history number and no member has outlasted the gap,
+/// only an operator can tell whether the cluster is still the same.
 Result<void> BucketSaver::mark_gap_unless_verified() {
     TRY(is_verified, origin_.was_running_at(position_->timestamp_ms));
     if (is_verified) return {};

@@ -60,6 +60,7 @@ struct SnapshotManifest {
     /// True if archives were removed that the state at S needs, because a later entry has trimmed or passed them. A
     /// checkpoint in that state may then be incomplete.
     bool is_pruned = false;
+    uint64_t history = 0;  // the number of this genesis's history at S (state/history_id.h), or 0 if it has none yet
 
     /// Returns the manifest's file name: `manifest-S.json`, or `manifest-S-REVISION.json` if the revision is
     /// not 0.

@@ -99,6 +99,7 @@ SnapshotManifest manifest_from_json(const Json& json) {
     manifest.archive_count = number_from_json<uint64_t>(json.at("total_archives"));
     if (json.contains("cleaning")) manifest.cleaning = progress_from_json(json.at("cleaning"));
     manifest.is_pruned = json.contains("is_pruned");
+    if (json.contains("history")) manifest.history = hash_from_json(json, "history");
 
     const Json& state = json.at("state");
     manifest.state = {state_file_name(manifest.at.index), number_from_json<uint64_t>(state.at("bytes")),
@@ -163,6 +164,7 @@ std::string encode_after_archives(const SnapshotManifest& manifest) {
 
     if (manifest.cleaning != CleaningProgress{}) json["cleaning"] = encode_json(manifest.cleaning);
     if (manifest.is_pruned) json["is_pruned"] = true;
+    if (manifest.history != 0) json["history"] = to_hex(manifest.history);
     return "," + json.dump(-1, ' ', true, Json::error_handler_t::replace).substr(1) + "\n";
 }
 

@@ -12,6 +12,7 @@ raftd_add_library(raftd_state PCH raftd_fmt_pch
         dropped_names.cpp
         evicted_producers.cpp
         gateway_registry.cpp
+        history_id.cpp
         later_entries.cpp
         loss_stamps.cpp
         partition_names.cpp

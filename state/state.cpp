@@ -131,6 +131,7 @@ void State::apply_command(const EntryHeader& header, const pb::Command& command,
         effects.feature_level = feature_level_;
         effects.work += pass_earlier_losses();
     }
+    if (feature_level_ >= kHistoryIdLevel) history_id_.accept({command.history_genesis(), command.history_number()});
     if (request.has_note_clock()) clock_history_.apply(header, point_.timestamp_ms, request.note_clock());
 
     if (request.has_create_topics()) create_topics(header, command, effects);
@@ -504,6 +505,7 @@ uint64_t State::encode_step(StateEncoding& encoding) const {
             for (NodeId id : used_ids_) content.keys[state_key(kUsedIdKeys, raw(id))] = "";
             for (const auto& [index, body] : configs_) content.keys[state_key(kConfigKeys, raw(index))] = body;
             for (const auto& [owner, info] : owner_infos_) store(state_key(kOwnerKeys, owner), encode_owner_info(info));
+            if (history_id_.number != 0) store(std::string(kHistoryIdKey), encode_history_id(history_id_));
             archives_.encode_into(content);
             gateways_.encode_into(content);
             encoding.next_part = Part::retention;

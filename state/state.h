@@ -25,6 +25,7 @@
 #include "state/cluster_config.h"
 #include "state/command.h"
 #include "state/gateway_registry.h"
+#include "state/history_id.h"
 #include "state/later_entries.h"
 #include "state/owners.h"
 #include "state/producer_registry.h"
@@ -163,6 +164,7 @@ public:
     const LogPoint& point() const { return point_; }  // the log point after the last applied entry
     uint32_t feature_level() const { return feature_level_; }
     const StateLimits& limits() const { return limits_; }
+    const HistoryId& history_id() const { return history_id_; }
 
     /// Returns the idempotent producers and the history of evicted ones.
     const ProducerRegistry& producers() const { return producers_; }
@@ -278,6 +280,7 @@ private:
     TopicRetention topic_retention_;
     CleaningState cleaning_;
     ClockHistory clock_history_;
+    HistoryId history_id_;
     GatewayRegistry gateways_;
     ProducerRegistry producers_;
     std::map<uint64_t, OwnerInfo> owner_infos_;

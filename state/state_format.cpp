@@ -43,6 +43,15 @@ std::optional<StateHeader> decode_state_header(std::string_view value) {
     return header;
 }
 
+std::string encode_history_id(const HistoryId& id) { return encode_struct(id); }
+
+std::optional<HistoryId> decode_history_id(std::string_view value) {
+    ByteReader reader(as_bytes(value));
+    const auto id = reader.get<HistoryId>();
+    if (!reader.is_at_end() || id.number == 0) return std::nullopt;
+    return id;
+}
+
 std::string encode_archive_mark(const ArchiveMarkRecord& record) { return encode_struct(record); }
 
 std::optional<ArchiveMarkRecord> decode_archive_mark(std::string_view value) {

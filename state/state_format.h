@@ -32,6 +32,7 @@
 //   L            the latest stamp of a loss, as a u64, unless it is 0 (see state/loss_stamps.h)
 //   L/<id>       the stamps of some topics, starting with topic <id>
 //   h            ClockHistory, unless it is empty
+//   history      HistoryId, unless there is none
 //   t            first LSN and retention policy: RetentionRecord
 //   n/<name>     cursor: CursorRecord, its owner as a u64 if it has one, and any metadata
 //   k/<index>    checkpoint or upload, keyed by the entry that started it: CheckpointRecord
@@ -48,6 +49,7 @@
 #include "base/bytes.h"
 #include "base/topic.h"
 #include "state/command.h"
+#include "state/history_id.h"
 #include "state/producer_registry.h"
 
 namespace raftd::state {
@@ -65,6 +67,8 @@ inline constexpr char kLossStampKeys = 'L';
 inline constexpr std::string_view kClockHistoryKey = "h", kCleaningKey = "l", kCheckpointNameKey = "k";
 inline constexpr std::string_view kSizeMarksKey = "j";
 inline constexpr std::string_view kGatewaysKey = "w";  // holds a pb::GatewayState
+inline constexpr char kDroppedNameKeys = 'G';
+inline constexpr std::string_view kHistoryIdKey = "history";
 
 /// The costs of encoding, in the unit of ApplyResult::work.
 inline constexpr uint64_t kKeyWork = 4, kEncodedBytesPerWork = 48;
@@ -140,6 +144,9 @@ static_assert(sizeof(CheckpointRecord) == 80);
 
 std::string encode_state_header(const StateHeader& header);
 std::optional<StateHeader> decode_state_header(std::string_view value);
+
+std::string encode_history_id(const HistoryId& id);
+std::optional<HistoryId> decode_history_id(std::string_view value);
 
 std::string encode_archive_mark(const ArchiveMarkRecord& record);
 std::optional<ArchiveMarkRecord> decode_archive_mark(std::string_view value);

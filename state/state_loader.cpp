@@ -72,6 +72,7 @@ public:
         // recount() drops the sets that no topic has, and a valid store has no such set.
         const size_t stored_sets = texts_.size();
         if (!texts_.recount(topics_) || texts_.size() != stored_sets) return inconsistent;
+        if (history_id_ && header_->feature_level < kHistoryIdLevel) return inconsistent;
         if (configs_.size() > kConfigsKept) return inconsistent;
         if (!configs_.empty() && configs_.rbegin()->first > applied.index) return inconsistent;
         for (const auto& [owner, ids] : topic_owners_)
@@ -85,6 +86,7 @@ public:
         state.texts_ = std::move(texts_);
         state.topic_retention_ = std::move(topic_retention_);
         state.clock_history_ = std::move(clock_history_);
+        state.history_id_ = history_id_.value_or(HistoryId{});
         state.gateways_ = std::move(gateways_);
 
         // The order matters, because the retention state is checked against the archives, and the plan against the
@@ -105,6 +107,10 @@ private:
         }
         if (key == kClockHistoryKey) return !value.empty() && clock_history_.decode(value);
         if (key == kGatewaysKey) return gateways_.decode(value);
+        if (key == kHistoryIdKey) {
+            history_id_ = decode_history_id(value);
+            return history_id_.has_value();
+        }
 
         if (auto id = parse_state_key(key, kProducerKeys)) return decode_producer(*id, value);
         if (auto id = parse_state_key(key, kEpochHistoryKeys)) {
@@ -241,6 +247,7 @@ private:
     TopicRetention topic_retention_;
     std::string cleaning_, plan_rows_;  // undecoded
     ClockHistory clock_history_;
+    std::optional<HistoryId> history_id_;
     GatewayRegistry gateways_;
     std::set<NodeId> used_ids_;
     std::map<Index, std::string> configs_;

@@ -95,6 +95,7 @@ Applier::Applier(Context& context, LogReader& reader, state::StoreFactory* facto
       target_(state_.applied()),
       store_(std::move(loaded.store)),
       stored_index_(loaded.stored_index) {
+    publish_history_id();
     if (store_factory_ != nullptr && !store_) write_retry_at_ = context_.now;
 
     // Every archive boundary after the snapshot needs a saved state. If the process exited before it published the
@@ -230,10 +231,10 @@ void Applier::continue_encoding() {
     // archive.
     const auto& marks = state_.archives().marks();
     CHECK_GE(marks.size(), 2u);
-    queue_save(
-        {{state_.point(), state_.feature_level(), state_.configs(), state_.used_ids(), state_.first_needed_index(),
-          marks[marks.size() - 2].first, state_.gapless_index(), marks.back().number},
-         with_identity(std::move(encoding_->content))});
+    queue_save({{state_.point(), state_.feature_level(), state_.configs(), state_.used_ids(),
+                 state_.first_needed_index(), marks[marks.size() - 2].first, state_.gapless_index(),
+                 marks.back().number, state_.history_id().number_for(context_.genesis)},
+                with_identity(std::move(encoding_->content))});
     encoding_.reset();
 }
 
@@ -370,6 +371,7 @@ void Applier::write_if_due() {
 void Applier::replace(state::State state) {
     CHECK_GE(state.applied(), state_.applied());
     state_ = std::move(state);
+    publish_history_id();
     if (indexer_ != nullptr) indexer_->skip_to_state();
 
     // Everything that was read or encoded belongs to the old state.

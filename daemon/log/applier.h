@@ -61,7 +61,7 @@ struct SnapshotPoint {
     Index first_index{};    // the state's first_needed_index()
     Index archive_first{};  // first index of the archive that ends here, or of an earlier archive
     Index gapless_index{};
-    uint64_t archive_count = 0;  // see SnapshotManifest
+    uint64_t archive_count = 0, history = 0;  // see SnapshotManifest
 };
 /// The result of writing the state file for a snapshot. `file` holds the error if the write failed.
 struct SavedState {

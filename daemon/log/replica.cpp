@@ -1,11 +1,30 @@
 #include "daemon/log/replica.h"
 
+#include <cstring>
+
 #include "base/check.h"
+#include "base/format.h"
+#include "base/sha256.h"
 #include "daemon/context.h"
 #include "proto/control.pb.h"
 #include "state/command.h"
+#include "state/history_id.h"
 
 namespace raftd::daemon {
+namespace {
+
+/// A larger command offers no history ID, because the ID could take it beyond the size limit that it has passed.
+constexpr size_t kOfferingCommandBytesMax = 1024;
+
+/// Returns a nonzero number that differs between processes. The hash keeps the log from revealing the seed.
+uint64_t draw_history_number(uint64_t seed) {
+    const Sha256 hash = sha256_of(as_bytes(fmt::format("history {}", seed)));
+    uint64_t number = 0;
+    std::memcpy(&number, hash.data(), sizeof number);
+    return number | 1;
+}
+
+}  // namespace
 
 Replica::Replica(raft::Core core, const LogPoint& log_end, ConfigHistory members, uint32_t chunk_bytes, bool black_box)
     : core_(std::move(core)),
@@ -72,7 +91,16 @@ EntryHeader Replica::propose_atomic(Instant now, std::span<const Draft> batches,
 }
 
 EntryHeader Replica::propose(Context& context, const pb::Command& command) {
-    return propose_at(context.now, command, next_timestamp(context));
+    const LogTime time = next_timestamp(context);
+
+    // A raise ends an archive, and that first snapshot of the new level should already have the ID.
+    const bool needs_id = context.lacks_history_id || command.request().raise_feature().to() >= state::kHistoryIdLevel;
+    if (!needs_id || command.ByteSizeLong() > kOfferingCommandBytesMax) return propose_at(context.now, command, time);
+
+    pb::Command offer = command;
+    offer.set_history_genesis(context.genesis);
+    offer.set_history_number(draw_history_number(context.world.seed));
+    return propose_at(context.now, offer, time);
 }
 
 EntryHeader Replica::propose_at(Instant now, const pb::Command& command, LogTime time) {

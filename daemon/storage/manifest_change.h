@@ -36,11 +36,11 @@ struct ManifestChange {
         // The binding fails to compile if a field is added.
         const snapshot::SnapshotManifest& manifest = *current;
         const auto& [id, name, genesis, hash, at, revision, level, configs, ids, state, archives, kept, count, cleaning,
-                     is_pruned] = manifest;
+                     is_pruned, history] = manifest;
         ManifestChange change;
         change.base = current;
-        change.next = {id,  name,  genesis, hash, at,    revision, level,    configs,
-                       ids, state, {},      {},   count, cleaning, is_pruned};
+        change.next = {id,  name,  genesis, hash, at,    revision, level,     configs,
+                       ids, state, {},      {},   count, cleaning, is_pruned, history};
         return change;
     }
 

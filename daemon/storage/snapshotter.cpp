@@ -364,6 +364,7 @@ snapshot::SnapshotManifest Snapshotter::build_manifest() const {
     result.used_ids = target_->point.used_ids;
     result.state = *target_->file;
     result.archive_count = target_->point.archive_count;
+    result.history = target_->point.history;
 
     // The progress of cleaning carries over. `readable_at` ends with the first snapshot that includes that entry.
     result.cleaning = files_.cleaning();

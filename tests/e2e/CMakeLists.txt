@@ -11,9 +11,10 @@ set(need_cow copy_on_write)
 set(need_data import_recipe import_recipe.long transcript.ci)
 set(need_ext4 failed_disk failed_disk.long full_disk full_disk.long keyed_transfers power_loss power_loss.long transfers
     why.ci)
-set(need_git keyed_transfers owners.long transfers upgrade)
+set(need_git history.long keyed_transfers owners.long s3.long token_rotation.long transfers upgrade)
 set(need_kafka confluent_kafka kafka kafka.long kafka_clients kafka_frameworks kafka_frameworks.long kafka_net owners
-    sharing.ci sharing.long)
+    sharing.ci sharing.long
+    token_rotation)
 set(need_network chaos ipv6 ipv6.long kafka_net keyed_transfers mixed mixed.long net net.long slow_link transfers)
 set(need_node interfaces javascript javascript.long kafka_clients.long kafka_net)
 set(need_prometheus alerts alerts.long incidents metrics running.long)

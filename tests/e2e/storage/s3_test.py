@@ -1,5 +1,6 @@
 """Tests the commands for backups in S3 against a stub server. s3_follow_test.py uses a real one."""
 
+import contextlib
 import datetime
 import json
 import os
@@ -7,9 +8,10 @@ import re
 import shutil
 import struct
 import unittest
+import unittest.mock
 
-from tests.harness import wire
-from tests.harness.cluster import BASE_PORT, Cluster, main, raftctl, until
+from tests.harness import release, wire
+from tests.harness.cluster import BASE_PORT, ENVIRONMENT, Cluster, main, raftctl, until
 from tests.harness.corruption import archives, flip, small_log
 from tests.harness.s3_server import StubServer
 from tests.harness.saver import (LOCATION, Saver, append, cursors, document, erase_all, periods, start_restored,
@@ -21,6 +23,16 @@ MARKER = "demo/unverified-gap"
 
 def save(cluster, *flags, **options):
     return cluster.run("snapshot", "save", "--into", LOCATION, *flags, **options)
+
+
+@contextlib.contextmanager
+def created_by_previous_release(nodes, **options):
+    """Yields a stopped cluster at the feature level of the previous release, whose history has no number."""
+    release.PREVIOUS.build()
+    with contextlib.ExitStack() as stack:
+        with unittest.mock.patch.dict(ENVIRONMENT, PATH=f"{release.PREVIOUS.programs}:{os.environ['PATH']}"):
+            cluster = stack.enter_context(Cluster(nodes, start=False, gateways=0, **options))
+        yield cluster
 
 
 def create_again(cluster):
@@ -354,7 +366,7 @@ class Commands(unittest.TestCase):
 
     @long_tier
     def test_keep_spares_the_backup_of_a_cluster_that_was_created_again(self):
-        with Cluster(1, start=False, gateways=0) as cluster:
+        with created_by_previous_release(1) as cluster:
             shutil.copytree(cluster.dir / "n1/data", cluster.work / "empty")
             cluster.run("start")
             append(cluster, "old")
@@ -383,7 +395,8 @@ class Commands(unittest.TestCase):
 
     @long_tier
     def test_single_save_marks_only_a_gap_during_which_all_members_restarted(self):
-        with Cluster(2, gateways=0) as cluster:
+        with created_by_previous_release(2) as cluster:
+            cluster.run("start")
             wait_for_uptime(cluster)
             append(cluster, "a")
             save(cluster)
@@ -398,7 +411,7 @@ class Commands(unittest.TestCase):
     @long_tier
     def test_directory_keeps_the_backup_of_a_cluster_that_was_created_again(self):
         into_directory = "snapshot", "save", "--into", "../backup", "--keep", 0
-        with Cluster(1, start=False, gateways=0) as cluster:
+        with created_by_previous_release(1) as cluster:
             shutil.copytree(cluster.dir / "n1/data", cluster.work / "empty")
             cluster.run("start")
             append(cluster, "old")
@@ -437,7 +450,8 @@ class Commands(unittest.TestCase):
 
     @long_tier
     def test_directory_gets_its_evidence_through_the_admin_socket(self):
-        with Cluster(1, flags=["--tls"], gateways=0) as cluster:
+        with created_by_previous_release(1, flags=["--tls"]) as cluster:
+            cluster.run("start")
             wait_for_uptime(cluster)
             for _ in range(2):
                 append(cluster, "a")
@@ -448,7 +462,7 @@ class Commands(unittest.TestCase):
 
     @long_tier
     def test_history_with_fewer_records_is_refused_after_a_trim(self):
-        with Cluster(1, start=False, gateways=0) as cluster:
+        with created_by_previous_release(1) as cluster:
             shutil.copytree(cluster.dir / "n1/data", cluster.work / "empty")
             cluster.run("start")
             cluster.run("append", stdin="old\n" * 100)

@@ -3,6 +3,8 @@ raftd_add_unit_tests(state core
         archive_bounds_test.cpp
         cleaning_test.cpp
         clock_history_test.cpp
+        dropped_names_test.cpp
+        history_id_test.cpp
         ownership_test.cpp
         partition_names_test.cpp
         position_marks_test.cpp

@@ -79,6 +79,22 @@ TEST_F(FeatureRequestsTest, RaiseLeadsToAManifestOfTheNewLevel) {
     ASSERT_TRUE(raise().features().raised());
     ASSERT_TRUE(harness.run_until([&] { return harness.node().snapshot() != nullptr; }));
     EXPECT_EQ(harness.node().snapshot()->feature_level, feature_level_max());
+    EXPECT_NE(harness.node().snapshot()->history, 0u);
+}
+
+TEST_F(FeatureRequestsTest, SecondTokenWaitsForTheRaiseAndMustBeValid) {
+    const auto rotate = [&](const std::string& previous_hash) {
+        return rpc(fmt::format(
+            "change_tokens {{ put {{ name: 'a' permissions: 'read' hash: '{}' previous {{ permissions: 'read' "
+            "hash: '{}' }} }} }}",
+            std::string(64, '2'), previous_hash));
+    };
+    EXPECT_TRUE(is_error(rotate(std::string(64, '1')), Errc::conflict, "feature level 7"));
+    EXPECT_TRUE(is_error(rpc("change_tokens { revoke_hashes: '1' }"), Errc::conflict, "feature level 7"));
+    ASSERT_TRUE(raise().features().raised());
+    for (const std::string& hash : {std::string("short"), std::string(64, '2')})
+        EXPECT_TRUE(is_error(rotate(hash), Errc::bad_input, "invalid"));
+    EXPECT_TRUE(rotate(std::string(64, '1')).has_tokens());
 }
 
 }  // namespace
