@@ -60,6 +60,9 @@ struct Context {
     /// The Eraser sets these fields for proto::Trailer, because HealthMonitor is constructed before the Eraser.
     Index erased_index{};
     uint64_t erasure_progress = 0;
+    /// The Applier sets this while the state could have a state::HistoryId for `genesis`, but has none.
+    bool lacks_history_id = false;
+    Index last_reported{};  // the last applied entry that has caused an event
     std::vector<Component*> components{};
     std::vector<LogListener*> listeners{};
 

@@ -70,7 +70,10 @@ bool EventLog::is_event(std::string_view kind) {
 }
 
 void EventLog::write(LogLevel level, std::string_view line) {
-    if (is_event(line.substr(0, line.find(' ')))) {
+    const bool has_event_kind = is_event(line.substr(0, line.find(' ')));
+    if (has_event_kind && is_replaying_) {
+        level = LogLevel::debug;
+    } else if (has_event_kind) {
         events_.push_back({++last_number_, unix_ms(clock_.wall()), truncate_line(line)});
         if (events_.size() > kEventsMax) events_.pop_front();
     }

@@ -28,6 +28,9 @@ public:
 
     bool is_enabled(LogLevel level) const override { return level <= LogLevel::info || log_.is_enabled(level); }
     void write(LogLevel level, std::string_view line) override;
+    /// While `is_replaying` is true, lines describe what an earlier process has already reported. An event is then not
+    /// recorded, and is logged only at the debug level.
+    void set_replaying(bool is_replaying) { is_replaying_ = is_replaying; }
 
     /// Returns up to `count_max` retained events whose number is greater than `number`, oldest first.
     std::deque<MemberEvent> since(uint64_t number, size_t count_max) const;
@@ -44,6 +47,7 @@ private:
     io::Clock& clock_;
     std::deque<MemberEvent> events_;
     uint64_t last_number_ = 0;
+    bool is_replaying_ = false;
 };
 
 }  // namespace raftd::daemon

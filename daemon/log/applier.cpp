@@ -92,6 +92,7 @@ Applier::Applier(Context& context, LogReader& reader, state::StoreFactory* facto
       reader_(reader),
       store_factory_(factory),
       state_(std::move(loaded.state)),
+      applied_before_start_(context.dir.boots.durable_end ? context.dir.boots.durable_end->commit : Index{}),
       target_(state_.applied()),
       store_(std::move(loaded.store)),
       stored_index_(loaded.stored_index) {
@@ -178,12 +179,27 @@ uint64_t Applier::apply(ByteView entries) {
         state::ApplyResult effects = state_.apply(*header, cursor.body());
         turn_work_ += effects.work;
         if (indexer_ != nullptr) turn_work_ += indexer_->add_entry(*header, cursor.body());
-        report_anomalies(*header, effects);
+        if (header->kind == EntryKind::command) publish_history_id();
 
         if (effects.ends_archive) on_archive_end(*header, cursor.body());
-        for (LogListener* listener : context_.listeners) listener->on_applied(*header, effects);
+        notify(*header, effects);
     }
     return cursor.offset();
+}
+
+void Applier::publish_history_id() {
+    context_.lacks_history_id =
+        state_.feature_level() >= state::kHistoryIdLevel && state_.history_id().number_for(context_.genesis) == 0;
+}
+
+/// Passes an applied entry to the listeners. If an earlier process has applied it, what they log is no new event.
+void Applier::notify(const EntryHeader& header, const state::ApplyResult& effects) {
+    const uint64_t events_before = context_.events.last_number();
+    context_.events.set_replaying(Index{header.index} <= applied_before_start_);
+    report_anomalies(header, effects);
+    for (LogListener* listener : context_.listeners) listener->on_applied(header, effects);
+    context_.events.set_replaying(false);
+    if (context_.events.last_number() != events_before) context_.last_reported = Index{header.index};
 }
 
 /// Logs an entry that no correct leader would have appended. The member continues, because every member would otherwise

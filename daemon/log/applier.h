@@ -175,6 +175,8 @@ private:
     bool is_waiting_on_disk(Index index) const { return index <= target_ && !reader_.is_in_memory(index); }
     void apply_from_memory();
     void apply_from_files();
+    void publish_history_id();
+    void notify(const EntryHeader& header, const state::ApplyResult& effects);
     void report_anomalies(const EntryHeader& header, const state::ApplyResult& effects) const;
     uint64_t apply(ByteView entries);
     void on_archive_end(const EntryHeader& header, ByteView body);
@@ -193,6 +195,7 @@ private:
     LogReader& reader_;
     state::StoreFactory* store_factory_;
     state::State state_;
+    const Index applied_before_start_;  // as the EndRecorder of the previous process has recorded it
     Indexer* indexer_ = nullptr;
     std::vector<Slice> slices_;  // scratch
 

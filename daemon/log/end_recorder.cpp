@@ -39,9 +39,11 @@ bool EndRecorder::is_outdated() const { return current() != recorded_ && !wal_.i
 void EndRecorder::end_turn() {
     if (due_at_ == kNever && !is_writing_ && is_outdated()) due_at_ = context_.now + kDelay;
 
-    // A revocation is recorded at once, so that it is enforced after a crash even if there is no leader.
+    // A revocation is recorded at once, so that it is enforced after a crash even if there is no leader. So is an
+    // entry that has caused an event, so that its replay causes none.
     const Index tokens_changed{state_.gateways().contents(context_.dir.identity.cluster_id).tokens().version()};
-    if (due_at_ != kNever && !failure_ && recorded_.commit < tokens_changed) due_at_ = context_.now;
+    const Index urgent = std::max(tokens_changed, context_.last_reported);
+    if (due_at_ != kNever && !failure_ && recorded_.commit < urgent) due_at_ = context_.now;
 
     if (is_writing_ || context_.now < due_at_) return;
     due_at_ = kNever;

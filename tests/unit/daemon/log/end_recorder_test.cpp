@@ -27,5 +27,18 @@ TEST(EndRecorder, OnlyTheTokensOfItsOwnClusterSkipTheDelay) {
     EXPECT_EQ(parts.dir.boots.durable_end->commit, Index{2});
 }
 
+// Otherwise a crash in the second after a trim would report that trim again.
+TEST(EndRecorder, EntryThatCausedAnEventSkipsTheDelay) {
+    LogComponents parts;
+    parts.dir.boots.durable_end = parts.rig.wal->durable_end();
+    state::State replicated{{}, LogPoint{}, kFirstFeatureLevel};
+    EndRecorder recorder(*parts.context, *parts.rig.wal, replicated);
+
+    apply(replicated, parts.log.records(1));
+    parts.context->last_reported = replicated.applied();
+    recorder.end_turn();
+    EXPECT_EQ(parts.dir.boots.durable_end->commit, Index{1});
+}
+
 }  // namespace
 }  // namespace raftd::daemon
