@@ -14,8 +14,10 @@ namespace raftd::conf {
 struct Token {
     std::string name;  // follows the same rules as the name in a client certificate
     Permissions permissions;
-    std::string hash;  // SHA-256 of the token, in hex
-    /// Returns a nonzero number without kKeyIdFlag that changes with any field, or 0 for the empty token.
+    std::string hash;          // SHA-256 of the token, in hex
+    bool is_previous = false;  // the name also has a newer token
+    /// Returns a nonzero number without kKeyIdFlag that changes with any field but `is_previous`, so that a rotation
+    /// closes no connection. Returns 0 for the empty token.
     uint64_t id() const;
     bool operator==(const Token&) const = default;
 };

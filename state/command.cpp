@@ -3,6 +3,7 @@
 #include "base/format.h"
 #include "base/topic.h"
 #include "proto/control.pb.h"
+#include "proto/gateways.h"
 #include "proto/requests.h"
 #include "state/owners.h"
 
@@ -60,6 +61,8 @@ pb::Command decode_command(ByteView body) {
 }
 
 pb::Command limit_to_level(pb::Command command, uint32_t level) {
+    if (level < proto::kTokenRotationLevel && command.request().has_change_tokens())
+        command.mutable_request()->mutable_change_tokens()->clear_revoke_hashes();
     if (level >= kOwnershipLevel) return command;
     command.clear_cursor_writer();
     if (command.request().create_topics().settings().cleanup() == pb::TopicSettings::NONE)

@@ -1,6 +1,7 @@
 #include "state/gateway_registry.h"
 
 #include <map>
+#include <optional>
 #include <set>
 
 #include "base/check.h"
@@ -65,11 +66,15 @@ uint64_t count_group_members(const pb::GatewayState& state) {
     return sum_after(state.groups(), {}, std::mem_fn(&pb::StoredGroup::members_size));
 }
 
-size_t permission_bytes_of(const pb::TokenInfo& token) { return token.permissions().size(); }
+size_t permission_bytes_of(const pb::TokenInfo& row) {
+    return row.permissions().size() + row.previous().permissions().size();
+}
+
+int token_count_of(const pb::TokenInfo& row) { return row.has_previous() ? 2 : 1; }
 
 /// Returns true if the tokens would be within their limits after `changes`.
 bool has_space(const pb::TokenTable& table, const RowChanges<pb::TokenInfo>& changes) {
-    return sum_after(table.tokens(), changes, [](const auto&) { return 1; }) <= proto::kTokensMax &&
+    return sum_after(table.tokens(), changes, token_count_of) <= proto::kTokensMax &&
            sum_after(table.tokens(), changes, permission_bytes_of) <= proto::kTokenPermissionBytesMax;
 }
 
@@ -178,8 +183,30 @@ void store_groups(pb::GatewayState& state, Index index, const pb::StoreGroups& p
     state.set_groups_serial(params.serial());
 }
 
+/// Maps each name that has a token with one of `hashes` to its row without those tokens, or to std::nullopt if no token
+/// remains.
+std::map<std::string, std::optional<pb::TokenInfo>> rows_without(const pb::TokenTable& table,
+                                                                 const Rows<std::string>& hashes) {
+    const std::set<std::string_view> revoked(hashes.begin(), hashes.end());
+    std::map<std::string, std::optional<pb::TokenInfo>> rows;
+    for (const pb::TokenInfo& row : table.tokens()) {
+        const bool keeps_newest = !revoked.contains(row.hash());
+        const bool keeps_previous = row.has_previous() && !revoked.contains(row.previous().hash());
+        if (keeps_newest && keeps_previous == row.has_previous()) continue;
+
+        std::optional<pb::TokenInfo>& rest = rows[row.name()];
+        if (!keeps_newest && !keeps_previous) continue;
+        rest.emplace().set_name(row.name());
+        rest->set_permissions(keeps_newest ? row.permissions() : row.previous().permissions());
+        rest->set_hash(keeps_newest ? row.hash() : row.previous().hash());
+    }
+    return rows;
+}
+
 void change_tokens(pb::TokenTable& table, Index index, const pb::ChangeTokens& params) {
     RowChanges<pb::TokenInfo> changes;
+    const auto reduced = rows_without(table, params.revoke_hashes());
+    for (const auto& [name, row] : reduced) changes[name] = row ? &*row : nullptr;
     for (const std::string& name : params.revoke()) changes[name] = nullptr;
     for (const pb::TokenInfo& token : params.put()) changes[token.name()] = &token;
     RowChanges<pb::RevokedKey> key_changes;
@@ -283,7 +310,7 @@ bool GatewayRegistry::decode(std::string_view value) {
 
 uint64_t GatewayRegistry::memory_bytes() const {
     return static_cast<uint64_t>(state_->table().gateways_size()) * kGatewayRowBytes +
-           static_cast<uint64_t>(state_->tokens().tokens_size()) * kTokenRowBytes +
+           proto::count_tokens(state_->tokens()) * kTokenRowBytes +
            sum_after(state_->tokens().tokens(), {}, permission_bytes_of) +
            static_cast<uint64_t>(state_->tokens().revoked_keys_size()) * kKeyRowBytes +
            static_cast<uint64_t>(state_->groups_size()) * kGroupRowBytes +

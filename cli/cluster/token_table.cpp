@@ -57,6 +57,33 @@ Result<pb::TokenTable> query_tokens(const Context& context, const LocatedCluster
     return std::move(*response.mutable_tokens());
 }
 
+conf::Tokens tokens_of(const pb::TokenTable& table) {
+    const auto permissions_of = [](const auto& token) {
+        return parse_permissions(token.permissions()).value_or(Permissions{});
+    };
+    conf::Tokens tokens;
+    for (const pb::TokenInfo& row : table.tokens()) {
+        tokens.push_back({row.name(), permissions_of(row), row.hash()});
+        if (!row.has_previous()) continue;
+        tokens.push_back({row.name(), permissions_of(row.previous()), row.previous().hash(), true});
+    }
+    return tokens;
+}
+
+Json token_to_json(const conf::Token& token) {
+    return Json::object()
+        .add("name", token.name)
+        .add("permissions", text_of(token.permissions))
+        .add("previous", token.is_previous);
+}
+
+std::string format_tokens(const conf::Tokens& tokens) {
+    std::vector<std::vector<std::string>> rows{{"TOKEN", "PERMISSIONS"}};
+    for (const conf::Token& token : tokens)
+        rows.push_back({token.name + (token.is_previous ? " (previous)" : ""), text_of(token.permissions)});
+    return format_table(rows, "ll");
+}
+
 std::vector<uint64_t> query_revoked_keys(const LocatedCluster& cluster) {
     std::vector<std::string> endpoints;
     for (const conf::MemberSpec& member : cluster.spec->members)

@@ -5,11 +5,18 @@
 #pragma once
 
 #include "cli/cluster/query.h"
+#include "conf/tokens.h"
 
 namespace raftd::cli {
 
 /// Returns the table, with a linearizable read. Errors: any error of query_leader() or of the leader.
 Result<pb::TokenTable> query_tokens(const Context& context, const LocatedCluster& cluster);
+
+/// Returns the tokens of `table` in order of name. A previous token follows the newest one of its name.
+conf::Tokens tokens_of(const pb::TokenTable& table);
+Json token_to_json(const conf::Token& token);
+/// Returns a table with one row for each token.
+std::string format_tokens(const conf::Tokens& tokens);
 
 /// Returns the revoked keys that the most advanced responding member knows, or none if no member responds. Needs no
 /// leader. Also asks the local admin sockets, because raftctl's own certificate may be revoked. Requires

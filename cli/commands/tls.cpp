@@ -286,16 +286,6 @@ Result<Report> tls_renew(const Context& context, const TlsOptions& options) {
     return report;
 }
 
-Json token_to_json(const conf::Token& token) {
-    return Json::object().add("name", token.name).add("permissions", text_of(token.permissions));
-}
-
-std::string format_tokens(const conf::Tokens& tokens) {
-    std::vector<std::vector<std::string>> rows{{"TOKEN", "PERMISSIONS"}};
-    for (const conf::Token& token : tokens) rows.push_back({token.name, text_of(token.permissions)});
-    return format_table(rows, "ll");
-}
-
 Result<Report> tls_show(const Context& context) {
     TRY(cluster, load_cluster_file(context));
     std::vector<CertificateFile> certificates = list_cluster_certificates(cluster.dir, *cluster.spec);

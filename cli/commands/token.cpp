@@ -12,6 +12,8 @@
 #include "cli/tls/permission_flags.h"
 #include "cli/tls/tls_files.h"
 #include "conf/tokens.h"
+#include "proto/errors.h"
+#include "proto/gateways.h"
 
 namespace raftd::cli {
 
@@ -20,46 +22,88 @@ namespace {
 struct TokenOptions {
     std::string user = {};
     PermissionFlags permissions = {};
+    bool rotates = false;
+    bool only_previous = false, only_newest = false;
 };
 
-conf::Tokens tokens_of(const pb::TokenTable& table) {
-    conf::Tokens tokens;
-    for (const pb::TokenInfo& token : table.tokens())
-        tokens.push_back({token.name(), parse_permissions(token.permissions()).value_or(Permissions{}), token.hash()});
+/// Returns the newest token of `name` and then its previous one, as far as they exist.
+conf::Tokens find_tokens(const pb::TokenTable& table, const std::string& name) {
+    conf::Tokens tokens = tokens_of(table);
+    std::erase_if(tokens, [&](const conf::Token& token) { return token.name != name; });
     return tokens;
 }
 
-std::optional<conf::Token> find_token(const pb::TokenTable& table, const std::string& name) {
-    for (const conf::Token& token : tokens_of(table))
-        if (token.name == name) return token;
-    return std::nullopt;
+bool has_token(const conf::Tokens& tokens, const conf::Token& token) {
+    return std::ranges::count(tokens, token.id(), &conf::Token::id) != 0;
 }
 
-Result<pb::ChangeTokens> plan_creation(const conf::Token& token, const pb::TokenTable& table) {
+/// Fails unless the cluster can keep two tokens for a name. A leader of the previous release would not refuse them.
+Result<void> check_can_rotate(const Context& context, const LocatedCluster& cluster) {
+    pb::Request request;
+    request.mutable_features();
+    TRY(response, query_leader(context, cluster, request));
+    if (!response.has_features()) return decode_error(response.error());
+    if (response.features().level() < proto::kTokenRotationLevel) return proto::token_rotation_level_error();
+    return {};
+}
+
+/// Returns the token of `name` that a rotation keeps valid.
+Result<conf::Token> find_token_to_keep(const Context& context, const LocatedCluster& cluster, const std::string& name) {
+    TRY_VOID(check_can_rotate(context, cluster));
+    TRY(table, query_tokens(context, cluster));
+    const conf::Tokens tokens = find_tokens(table, name);
+    if (tokens.empty()) return error(Errc::not_found, name + " has no token to rotate", "omit --rotate");
+    if (tokens.size() == 1) return tokens.front();
+
+    // Either of the two tokens may be the one that is in use.
+    return error(Errc::conflict, name + " already has two tokens",
+                 fmt::format("finish the last rotation with raftctl token revoke {0} --previous, or undo it with "
+                             "raftctl token revoke {0} --newest",
+                             shell_quote(name)));
+}
+
+/// Adds `token` if its name has exactly the tokens `kept`, which are none or one.
+Result<pb::ChangeTokens> plan_creation(const conf::Token& token, const conf::Tokens& kept,
+                                       const pb::TokenTable& table) {
     pb::ChangeTokens change;
-    const std::optional<conf::Token> existing = find_token(table, token.name);
+    const conf::Tokens existing = find_tokens(table, token.name);
     // The same token is already there if an earlier attempt was committed.
-    if (existing == token) return change;
-    if (existing)
-        return error(Errc::conflict, token.name + " already has a token",
-                     "revoke it first with raftctl token revoke " + token.name);
+    if (has_token(existing, token)) return change;
+    if (existing != kept && kept.empty())
+        return error(
+            Errc::conflict, token.name + " already has a token",
+            "add --rotate to keep it valid for now, or revoke it first with raftctl token revoke " + token.name);
+    if (existing != kept)
+        return error(Errc::conflict, "another command has just changed the tokens of " + token.name,
+                     "raftctl token list");
 
     pb::TokenInfo& put = *change.add_put();
     put.set_name(token.name);
     put.set_permissions(text_of(token.permissions));
     put.set_hash(token.hash);
+    for (const conf::Token& previous : kept) {
+        put.mutable_previous()->set_permissions(text_of(previous.permissions));
+        put.mutable_previous()->set_hash(previous.hash);
+    }
     return change;
 }
 
-pb::ChangeTokens plan_token_revocation(const conf::Token& token, const pb::TokenTable& table) {
+/// Revokes `tokens`, which have one name. A token that was created after they were revoked stays.
+pb::ChangeTokens plan_token_revocation(const conf::Tokens& tokens, bool spares_other, const pb::TokenTable& table) {
     pb::ChangeTokens change;
-    // Compare the whole token, so that a newer one with the same name is not revoked.
-    if (find_token(table, token.name) == token) change.add_revoke(token.name);
+    const conf::Tokens existing = find_tokens(table, tokens.front().name);
+    if (std::ranges::none_of(tokens, std::bind_front(has_token, existing))) return change;
+    if (spares_other)
+        change.add_revoke_hashes(tokens.front().hash);
+    else
+        change.add_revoke(tokens.front().name);
     return change;
 }
 
 Result<Report> token_create(const Context& context, const TokenOptions& options) {
-    TRY(permissions, options.permissions.resolve());
+    const PermissionFlags& flags = options.permissions;
+    const bool keeps_permissions = options.rotates && flags.plain == Permissions{} && flags.grants.empty();
+    TRY(permissions, keeps_permissions ? Result<Permissions>(Permissions::all()) : flags.resolve());
     // This only validates the name.
     TRY_VOID(make_principal_uri({.cluster = {}, .permissions = permissions, .name = options.user}));
 
@@ -69,49 +113,64 @@ Result<Report> token_create(const Context& context, const TokenOptions& options)
         return error(Errc::not_found, fmt::format("tokens require TLS, but {} has no certificates", cluster.spec->name),
                      "raftctl tls init");
 
+    conf::Tokens kept;
+    if (options.rotates) {
+        TRY(previous, find_token_to_keep(context, cluster, options.user));
+        kept.push_back(std::move(previous));
+    }
+
     // The token has 256 random bits. The cluster stores only its hash.
     std::string token = "raftd_";
     for (int i = 0; i < 4; ++i) token += to_hex(random_number());
-    const conf::Token row{options.user, permissions, conf::hash_token(token)};
-    TRY_VOID(change_tokens(context, cluster, std::bind_front(plan_creation, row)));
+    const conf::Token row{options.user, keeps_permissions ? kept.front().permissions : permissions,
+                          conf::hash_token(token)};
+    TRY_VOID(change_tokens(context, cluster, std::bind_front(plan_creation, row, kept)));
 
-    Report report(
-        Json::object().add("name", options.user).add("permissions", text_of(permissions)).add("token", token));
+    const std::string granted = text_of(row.permissions);
+    Report report(Json::object().add("name", options.user).add("permissions", granted).add("token", token));
     report.data(token + "\n");
     report.note(fmt::format("this token will not be shown again; anyone who has it can act as {} (permissions: {})",
-                            options.user, text_of(permissions)),
+                            options.user, granted),
                 Formats::all);
+    if (options.rotates)
+        report.note(fmt::format("the previous token stays valid until raftctl token revoke {} --previous", row.name),
+                    Formats::all);
 
-    return report.fail_if_unwritten(
-        error(Errc::failed, fmt::format("created a token for {}, but it is lost", options.user),
-              fmt::format("raftctl token revoke {}; then repeat the command", options.user)));
+    return report.fail_if_unwritten(error(Errc::failed,
+                                          fmt::format("created a token for {}, but it is lost", options.user),
+                                          fmt::format("raftctl token revoke {}{}; then repeat the command",
+                                                      options.user, options.rotates ? " --newest" : "")));
 }
 
 Result<Report> token_revoke(const Context& context, const TokenOptions& options) {
     TRY(cluster, find_cluster(context));
     TRY_VOID(check_unambiguous_target(context, cluster));
     TRY(table, query_tokens(context, cluster));
-    const std::optional<conf::Token> token = find_token(table, options.user);
-    if (!token) return error(Errc::not_found, options.user + " has no token", "raftctl token list");
-    TRY_VOID(change_tokens(context, cluster, std::bind_front(plan_token_revocation, *token)));
+    conf::Tokens tokens = find_tokens(table, options.user);
+    if (tokens.empty()) return error(Errc::not_found, options.user + " has no token", "raftctl token list");
 
+    // A repeated command must not take the name's last token.
+    const bool spares_other = options.only_previous || options.only_newest;
+    if (spares_other && tokens.size() == 1)
+        return error(Errc::not_found, options.user + " has only one token, which stays valid", "raftctl token list");
+    if (spares_other) tokens.erase(tokens.begin() + (options.only_previous ? 0 : 1));
+    TRY_VOID(change_tokens(context, cluster, std::bind_front(plan_token_revocation, tokens, spares_other)));
+
+    std::string subject = tokens.size() == 1 ? "the token" : "both tokens";
+    if (spares_other) subject = options.only_previous ? "the previous token" : "the newest token";
     return Report(Json::object().add("name", options.user).add("revoked", true))
-        .note(fmt::format("revoked the token for {}; the gateways close its open streams", options.user), Formats::all);
+        .note(fmt::format("revoked {} for {}; the gateways close {} open streams", subject, options.user,
+                          tokens.size() == 1 ? "its" : "their"),
+              Formats::all);
 }
 
 Result<Report> token_list(const Context& context) {
     TRY(cluster, find_cluster(context));
     TRY(table, query_tokens(context, cluster));
 
-    std::vector<std::vector<std::string>> rows{{"TOKEN", "PERMISSIONS"}};
-    Json list = Json::array();
-    for (const conf::Token& token : tokens_of(table)) {
-        rows.push_back({token.name, text_of(token.permissions)});
-        list.add(Json::object().add("name", token.name).add("permissions", text_of(token.permissions)));
-    }
-
-    Report report(Json::object().add("tokens", list));
-    return table.tokens().empty() ? report.note("there are no tokens") : report.data(format_table(rows, "ll"));
+    const conf::Tokens tokens = tokens_of(table);
+    Report report(Json::object().add("tokens", Json::array_of(tokens, token_to_json)));
+    return tokens.empty() ? report.note("there are no tokens") : report.data(format_tokens(tokens));
 }
 
 }  // namespace
@@ -148,6 +207,9 @@ void add_token(Command& raftctl) {
     TokenOptions& options = create.set_handler(token_create);
     create.add_string("USER", options.user, "user name (letters, digits, `-`, `_` and `.`)").required();
     options.permissions.add_to(create);
+    create.add_flag("--rotate", options.rotates,
+                    "keep the user's present token valid until `token revoke USER --previous`; the new one has the "
+                    "same permissions by default");
 
     token
         .add_subcommand({.name = "list",
@@ -157,9 +219,14 @@ void add_token(Command& raftctl) {
 
     Command& revoke =
         token.add_subcommand({.name = "revoke",
-                              .summary = "revoke a token and close its connections",
-                              .examples = "raftctl token revoke alice\nraftctl token revoke alice -o json"});
-    revoke.add_string("USER", revoke.set_handler(token_revoke).user, "the token's user name").required();
+                              .summary = "revoke a user's tokens and close their connections",
+                              .examples = "raftctl token revoke alice\nraftctl token revoke alice --previous"});
+    TokenOptions& revocation = revoke.set_handler(token_revoke);
+    revoke.add_string("USER", revocation.user, "the token's user name").required();
+    const Flag previous = revoke.add_flag("--previous", revocation.only_previous,
+                                          "revoke only the older of two tokens, which finishes a rotation");
+    revoke.add_flag("--newest", revocation.only_newest, "revoke only the newer of two tokens, which undoes a rotation")
+        .excludes(previous);
 }
 
 }  // namespace raftd::cli

@@ -36,7 +36,7 @@ std::vector<LimitUsage> LimitMonitor::limits() const {
         {"retention_rules", state_.topic_retention().rules().size(), tables.topic_retention.rules_max},
         {"producer_names", state_.producers().evicted().size(), tables.evicted_max},
         {"standalone_gateways", static_cast<uint64_t>(standalone), proto::kStandaloneGatewaysMax},
-        {"tokens", static_cast<uint64_t>(shared.tokens().tokens_size()), proto::kTokensMax},
+        {"tokens", proto::count_tokens(shared.tokens()), proto::kTokensMax},
         {"revoked_keys", static_cast<uint64_t>(shared.tokens().revoked_keys_size()), proto::kRevokedKeysMax},
         {"connections", connections.used(), connections.limit()},
         connections.largest("client_connections"),

@@ -51,10 +51,18 @@ bool is_valid_description(const GatewayInfo& row) {
     return row.incarnation() != 0 && row.ByteSizeLong() <= kGatewayInfoBytesMax && has_valid_listeners(row);
 }
 
-Result<void> check_tokens(const pb::ChangeTokens& params) {
-    for (const pb::TokenInfo& token : params.put()) {
-        const auto permissions = parse_permissions(token.permissions());
-        if (!permissions || !conf::is_valid_token({token.name(), *permissions, token.hash()}))
+Result<void> check_tokens(const pb::ChangeTokens& params, uint32_t feature_level) {
+    const bool needs_rotation =
+        !params.revoke_hashes().empty() || std::ranges::any_of(params.put(), &pb::TokenInfo::has_previous);
+    if (needs_rotation && feature_level < proto::kTokenRotationLevel) return proto::token_rotation_level_error();
+
+    for (const pb::TokenInfo& row : params.put()) {
+        const auto is_valid = [&row](const auto& token) {
+            const auto permissions = parse_permissions(token.permissions());
+            return permissions && conf::is_valid_token({row.name(), *permissions, token.hash()});
+        };
+        const bool is_previous_valid = is_valid(row.previous()) && row.previous().hash() != row.hash();
+        if (!is_valid(row) || (row.has_previous() && !is_previous_valid))
             return error(Errc::bad_input, "a token has an invalid name, permission or hash");
     }
     return {};
@@ -509,7 +517,7 @@ void GatewayService::handle_list_tokens(const Requester& from, const pb::Request
 
 void GatewayService::handle_change_tokens(const Requester& from, const pb::Request& request) {
     if (!check_ready(from)) return;
-    if (const Result<void> valid = check_tokens(request.change_tokens()); !valid)
+    if (const Result<void> valid = check_tokens(request.change_tokens(), state_.feature_level()); !valid)
         return send_error(clients_, from, valid.error());
     if (const Result<void> valid = check_revoked_keys(request.change_tokens(), context_.options.settings.tls); !valid)
         return send_error(clients_, from, valid.error());

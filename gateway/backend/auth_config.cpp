@@ -10,12 +10,16 @@ bool TokenVerifier::set_table(const pb::TokenTable& table) {
 
     by_hash_.clear();
     ids_.emplace();
-    for (const pb::TokenInfo& row : table.tokens()) {
-        const auto permissions = parse_permissions(row.permissions());
-        if (!permissions) continue;
-        const conf::Token token{row.name(), *permissions, row.hash()};
+    const auto add = [this](const std::string& name, const auto& stored) {
+        const auto permissions = parse_permissions(stored.permissions());
+        if (!permissions) return;
+        const conf::Token token{name, *permissions, stored.hash()};
         by_hash_[token.hash] = {token.id(), std::make_shared<Principal>(Principal{
                                                 .cluster = {}, .permissions = token.permissions, .name = token.name})};
+    };
+    for (const pb::TokenInfo& row : table.tokens()) {
+        add(row.name(), row);
+        if (row.has_previous()) add(row.name(), row.previous());
     }
     for (const auto& [hash, token] : by_hash_) ids_->insert(token.id);
 

@@ -6,12 +6,15 @@
 #include <climits>
 
 #include "base/gateway_limits.h"
+#include "base/result.h"
 #include "proto/control.pb.h"
 
 namespace raftd::proto {
 
 inline constexpr uint64_t kStandaloneGatewaysMax = 128;
-inline constexpr uint64_t kTokensMax = 10'000;
+/// The feature level from which on a name can have a previous token next to its newest one.
+inline constexpr uint32_t kTokenRotationLevel = 7;
+inline constexpr uint64_t kTokensMax = 10'000;                  // including previous tokens
 inline constexpr uint64_t kTokenPermissionBytesMax = 1u << 20;  // for the permissions of all tokens together, as text
 inline constexpr uint64_t kRevokedKeysMax = 2000;
 /// The most groups, and the most members in all groups together, that a coordinator serves.
@@ -29,6 +32,17 @@ inline const pb::GatewayInfo* find_gateway(const pb::GatewayTable& table, uint64
 inline const pb::KafkaListener* find_listener(const pb::GatewayInfo& gateway, std::string_view name) {
     const auto found = std::ranges::find(gateway.listeners(), name, &pb::KafkaListener::name);
     return found == gateway.listeners().end() ? nullptr : &*found;
+}
+
+/// Returns the number of tokens, including the previous ones.
+inline uint64_t count_tokens(const pb::TokenTable& table) {
+    const auto previous = std::ranges::count_if(table.tokens(), &pb::TokenInfo::has_previous);
+    return static_cast<uint64_t>(table.tokens_size() + previous);
+}
+
+/// Returns the error for a rotation of a token below kTokenRotationLevel.
+inline Error token_rotation_level_error() {
+    return error(Errc::conflict, "a name can have two tokens only from feature level 7 on", "raftctl feature raise");
 }
 
 /// Returns true if `table` lists the key with this Principal::key_id as revoked.

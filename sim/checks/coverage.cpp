@@ -158,6 +158,7 @@ constexpr PointInfo kPoints[] = {
     {"kafka_offset_reset", kGateways},
     {"http_append_repeated", kGateways},
     {"revoked_token_refused", kGateways},
+    {"previous_token_accepted", kGateways},
     {"election_unnoticed", kGateways},
     {"rolling_restart_passed", kGateways},
     {"formed_after_loss", kBootstrap},

@@ -157,6 +157,7 @@ enum class CoveragePoint : uint8_t {
     kafka_offset_reset,      // a consumer got OFFSET_OUT_OF_RANGE
     http_append_repeated,    // an HTTP retry received the result of an earlier attempt
     revoked_token_refused,
+    previous_token_accepted,
     election_unnoticed,  // a consumer group stayed stable during an election
     rolling_restart_passed,
     formed_after_loss,    // a cluster started although a volume was lost during its bootstrap

@@ -171,7 +171,9 @@ TopicId GatewayChecker::find_topic(const std::string& name) const { return log_.
 void GatewayChecker::track_tokens(const pb::TokenTable& table) {
     for (const pb::TokenInfo& token : table.tokens()) tokens_.try_emplace(token.hash());
     for (auto& [hash, token] : tokens_) {
-        const bool is_listed = std::ranges::count(table.tokens(), hash, &pb::TokenInfo::hash) != 0;
+        const auto previous_hash_of = [](const pb::TokenInfo& row) { return row.previous().hash(); };
+        token.is_previous = std::ranges::count(table.tokens(), hash, previous_hash_of) != 0;
+        const bool is_listed = token.is_previous || std::ranges::count(table.tokens(), hash, &pb::TokenInfo::hash) != 0;
         if (token.is_valid != is_listed) token.changed_at = kernel_.now();
         token.is_valid = is_listed;
     }
@@ -188,6 +190,7 @@ void GatewayChecker::on_token_used(const std::string& secret, uint32_t gateway, 
     const auto found = tokens_.find(conf::hash_token(secret));
     const Token token = found != tokens_.end() ? found->second : Token{false, kDistantPast};
     coverage_.hit(CoveragePoint::revoked_token_refused, !is_accepted && !token.is_valid && found != tokens_.end());
+    coverage_.hit(CoveragePoint::previous_token_accepted, is_accepted && token.is_previous);
 
     // A gateway may act on the old state of a token until its lease ends, but no longer.
     if (is_accepted == token.is_valid || began_at <= token.changed_at + token_delay_max_) return;
@@ -238,6 +241,7 @@ void GatewayChecker::on_commit_acked(int64_t serial) const {
 void GatewayChecker::on_applied(const state::State& state) {
     if (state.applied() <= applied_) return;
     applied_ = state.applied();
+    feature_level_ = state.feature_level();
 
     const pb::GatewayState& shared = state.gateways().contents(cluster_id_);
     if (tokens_version_ != shared.tokens().version()) {

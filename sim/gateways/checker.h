@@ -81,6 +81,8 @@ public:
 
     /// Returns true if the replicated state has the token.
     bool is_valid(const std::string& secret) const;
+    /// Returns the highest feature level that a member has applied.
+    uint32_t feature_level() const { return feature_level_; }
     /// Checks whether a gateway may accept or refuse a token for work that began at `began_at`. Ignores an empty
     /// secret.
     void on_token_used(const std::string& secret, uint32_t gateway, Instant began_at, bool is_accepted) const;
@@ -114,6 +116,7 @@ private:
     struct Token {
         bool is_valid = false;
         Instant changed_at{};
+        bool is_previous = false;
     };
     struct Commit {
         std::shared_ptr<const GatewayConnection> connection = {};
@@ -149,7 +152,7 @@ private:
     Index applied_{};
     std::map<std::string, Token> tokens_;  // by hash
     uint64_t tokens_version_ = 0, epoch_ = 0;
-    uint32_t coordinator_ = 0;
+    uint32_t coordinator_ = 0, feature_level_ = 0;
     std::map<uint64_t, Instant> epoch_starts_;
 };
 

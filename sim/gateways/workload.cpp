@@ -1,5 +1,6 @@
 #include "sim/gateways/workload.h"
 
+#include "proto/gateways.h"
 #include "sim/actors/control_client.h"
 #include "sim/actors/key_requests.h"
 #include "sim/gateways/kafka_client.h"
@@ -57,6 +58,7 @@ private:
     std::vector<std::unique_ptr<GatewayClient>> clients_;
     ControlClient topic_operator_, token_operator_;
     std::map<uint32_t, Instant> revoked_until_;  // by client
+    std::map<uint32_t, std::string> previous_;   // by client; stays valid until `revoked_until_`
     std::set<uint32_t> group_members_;           // the clients that commit the offsets of one group
     uint32_t limited_key_client_ = 0;
 };
@@ -218,12 +220,15 @@ void GatewayWorkload::Impl::delete_topics() {
     topic_operator_.send(request);
 }
 
-/// Gives a client a new token under the same name, either at once or some time after revoking the old token.
+/// Gives a client a new token under the same name. The old token is revoked at once, some time earlier, or later.
 /// Also gives the topic operator a new key. daemon::Revocations checks that no connection outlives the old one.
 std::string GatewayWorkload::Impl::replace_token(Duration duration) {
     if (shared_.secrets.empty()) return {};
     const auto client = static_cast<uint32_t>(random_.between(1, clients_.size()));
-    shared_.secrets[client] = fmt::format("{:x}-{}", random_.next(), client);
+    const uint64_t number = random_.next();
+    const std::string old = std::exchange(shared_.secrets[client], fmt::format("{:x}-{}", number, client));
+    const bool rotates = number % 2 == 0 && checker_.feature_level() >= proto::kTokenRotationLevel;
+    previous_[client] = rotates && checker_.is_valid(old) ? old : "";
     if (random_.chance(0.5)) revoked_until_[client] = kernel_.now() + duration;
     ++network_.certificates[kTopicOperatorHost].key_id;
     return record("gateway_token_revoked");
@@ -236,8 +241,14 @@ void GatewayWorkload::Impl::send_token_changes() {
     pb::Request request;
     for (const auto& [client, secret] : shared_.secrets) {
         const std::string name = fmt::format("client{}", client);
-        if (checker_.is_valid(secret)) continue;
-        if (shared_.is_erratic && kernel_.now() < revoked_until_[client]) {
+        const std::string& previous = previous_[client];
+        const bool is_waiting = shared_.is_erratic && kernel_.now() < revoked_until_[client];
+        if (checker_.is_valid(secret)) {
+            if (!is_waiting && checker_.is_valid(previous))
+                request.mutable_change_tokens()->add_revoke_hashes(conf::hash_token(previous));
+            continue;
+        }
+        if (is_waiting && previous.empty()) {
             request.mutable_change_tokens()->add_revoke(name);
             continue;
         }
@@ -251,6 +262,9 @@ void GatewayWorkload::Impl::send_token_changes() {
         token.set_permissions(client == clients_.size() ? of_admin : of_client);
         if (client == limited_key_client_) token.set_permissions(kLimitedPermissions);
         token.set_hash(conf::hash_token(secret));
+        if (previous.empty()) continue;
+        token.mutable_previous()->set_permissions(token.permissions());
+        token.mutable_previous()->set_hash(conf::hash_token(previous));
     }
     // If a request waits for a slow member, the next call repeats it from a new process.
     if (!request.has_change_tokens()) return;

@@ -105,7 +105,7 @@ class Authentication(unittest.TestCase):
         for file in self.cluster.dir.rglob("*"):
             self.assertFalse(file.is_file() and token.encode() in file.read_bytes(), file)
         shown = json.loads(self.cluster.run("tls", "show", "-o", "json").stdout)
-        self.assertIn({"name": "alice", "permissions": "read"}, shown["tokens"])
+        self.assertIn({"name": "alice", "permissions": "read", "previous": False}, shown["tokens"])
         self.cluster.run("token", "create", "alice", "--permissions", "admin", check=7)
         stream = subprocess.Popen(["curl", "-sSN", "--cacert", self.site.ca, *bearer(token),
                                    self.site.url + "/v1/watch"], stdout=subprocess.PIPE, stderr=subprocess.DEVNULL)

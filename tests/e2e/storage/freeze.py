@@ -164,6 +164,7 @@ def add_plain_clients(cluster: Cluster) -> dict[str, str]:
     tokens = {name: cluster.run("token", "create", name, "--permissions", permission).stdout.strip()
               for name, permission in (("scraper", "monitor"), ("owner", "read"), ("rival", "read"))}
     request_with_token(cluster, tokens["owner"], "PUT", CLAIM_PATH)
+    cluster.run("token", "create", "scraper", "--rotate")  # The returned token becomes the previous one.
     return tokens
 
 

@@ -16,6 +16,7 @@ raftd_add_unit_tests(state core
         size_marks_test.cpp
         state_load_test.cpp
         state_test.cpp
+        token_rotation_test.cpp
         topic_state_test.cpp
         topic_table_test.cpp
     LINK raftd_state raftd_backup_format raftd_sim_world)
