@@ -12,6 +12,7 @@ raftd_add_library(raftd_view PCH raftd_proto_pch
         groups.cpp
         json.cpp
         json_record_detector.cpp
+        key_field.cpp
         limits.cpp
         location.cpp
         metrics.cpp

@@ -12,7 +12,8 @@ bool is_json_record(std::string_view object, bool finds_records) {
     if (object.size() < kShortest.size()) return false;
 
     const Result<std::optional<InputRecord>> parsed = parse_record_json(object);
-    return parsed && parsed->has_value() && (finds_records || (*parsed)->is_condition());
+    if (!parsed || !parsed->has_value()) return false;
+    return finds_records || (*parsed)->expected_position != Position{} || (*parsed)->expected_key_lsn;
 }
 
 /// Returns the JSON string at the start of `text` with its quotes, or all of `text` if the string does not end.

@@ -10,8 +10,8 @@ namespace raftd::view {
 /// Only finds where each outermost object ends, and leaves everything else to parse_record_json().
 class JsonRecordDetector {
 public:
-    /// Examines the next line of the input. Returns true if a condition ends in it, or a record if `finds_records` is
-    /// true.
+    /// Examines the next line of the input. Returns true if a condition with `expect_position` or `expect_key_lsn` ends
+    /// in it, or any record or condition if `finds_records` is true.
     bool add_line(std::string_view line, bool finds_records);
     /// Returns the size of the buffer for the current object, which is at most the size of the input.
     size_t buffer_bytes() const { return object_.size(); }

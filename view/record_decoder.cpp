@@ -32,8 +32,7 @@ bool has_only_separators(const RecordDecoder::Options& options) {
 
 /// Spares the JSON documents that are meant as data from being parsed.
 bool may_have_condition(std::string_view input) {
-    return input.find("expect_position\"") != input.npos || input.find("topic_id\"") != input.npos ||
-           input.find("expect_key_lsn\"") != input.npos;
+    return input.find("expect_position\"") != input.npos || input.find("expect_key_lsn\"") != input.npos;
 }
 
 /// Returns the record in `input`, whose separator is at `key_end`. Encodes its key and `headers` into `metadata`.
@@ -65,9 +64,10 @@ Result<RecordHeader> parse_record_header(std::string_view text) {
     const size_t equals = text.find('=');
     const std::string_view name = text.substr(0, equals);
 
-    // A name such as `app:source` is common, so a colon alone is suspicious only if there is no value.
-    const size_t colon = name.find(equals == text.npos ? ":" : ": ");
-    if (colon != name.npos)
+    // A name such as `app:source` is common, so a colon alone is suspicious only if there is no value. A space, `;` or
+    // `?` after it shows that the `=` belongs to a value, as in `Content-Type:text/plain;charset=utf-8` or in a URL.
+    const size_t colon = name.find(':');
+    if (colon != name.npos && (equals == text.npos || name.find_first_of(" \t;?", colon) != name.npos))
         return error(Errc::bad_input, fmt::format("a header has the form NAME=VALUE, as in {}={}",
                                                   name.substr(0, colon), strip_line(text.substr(colon + 1))));
     return RecordHeader{name, equals == text.npos ? std::nullopt : std::optional(text.substr(equals + 1))};
@@ -83,7 +83,8 @@ RecordDecoder::RecordDecoder(Options options)
     : options_(std::move(options)),
       splitter_(make_splitter(options_)),
       router_({options_.topic, options_.ignores_topics, options_.is_conditional && !options_.is_atomic,
-               options_.names.ignore_topics}) {
+               options_.names.ignore_topics}),
+      key_field_(options_.metadata.key_field) {
     const InputMetadata& given = options_.metadata;
     for (const std::string& header : given.headers) put_header(headers_, parse_record_header(header).value());
     common_metadata_ =
@@ -102,10 +103,18 @@ RecordDecoder::RecordDecoder(Options options)
 
 void RecordDecoder::feed(ByteView chunk) { split_ = splitter_.feed(chunk, pieces_); }
 
-bool RecordDecoder::finish() {
+void RecordDecoder::finish() {
     split_ = splitter_.finish(pieces_);
     lacks_delimiter_ = !pieces_.empty() && options_.format.framing != Framing::raw;
-    return lacks_delimiter_;
+}
+
+bool RecordDecoder::has_open_record() const {
+    if (!lacks_delimiter_ || !options_.has_json_objects()) return lacks_delimiter_;
+
+    // A line with a key field is stored as it is, so the first half of a CRLF would still change it.
+    const std::string_view last = as_text(pieces_.back()), object = strip_line(last);
+    if (has_carriage_return_ && !last.ends_with('\r')) return true;
+    return !object.empty() && !is_json_object(object);
 }
 
 void RecordDecoder::start_input() {
@@ -114,6 +123,7 @@ void RecordDecoder::start_input() {
     std::exchange(detector_, JsonRecordDetector());
     number_ = 0;
     lacks_delimiter_ = false;
+    has_carriage_return_ = false;
     shrink();
 }
 
@@ -187,6 +197,7 @@ Result<bool> RecordDecoder::decode(std::string_view input) {
     if (options_.refuses_json_records || (options_.refuses_json_conditions && may_have_condition(input)))
         TRY_VOID(check_not_json(input));
     if (!options_.metadata.key_separator.empty()) return decode_keyed(input);
+    if (!options_.metadata.key_field.empty()) return decode_key_field(input);
 
     if (options_.metadata.is_tombstone && !input.empty())
         return error(Errc::bad_input, "a tombstone cannot have data", "send an empty body");
@@ -236,14 +247,30 @@ Result<bool> RecordDecoder::decode_keyed(std::string_view input) {
     const std::string& separator = options_.metadata.key_separator;
     const size_t key_end = input.find(separator);
     if (key_end == input.npos) {
-        const bool is_line = options_.format.framing == Framing::lines && !has_arguments_;
-        if (is_line && strip_line(input).empty()) return false;
+        if (is_blank_line(input)) return false;
         return error(Errc::bad_input, "the key separator is missing");
     }
 
     record_ = split_keyed(input, key_end, options_, headers_, storage_.metadata);
     TRY_VOID(check_size());
     return true;
+}
+
+Result<bool> RecordDecoder::decode_key_field(std::string_view input) {
+    if (options_.format.framing != Framing::length) input = strip_utf8_mark(input);
+    if (!input.starts_with('{') && is_blank_line(input)) return false;
+    has_carriage_return_ = input.ends_with('\r');
+
+    TRY(key, key_field_.find(input));
+    storage_.metadata.clear();
+    RecordMetadata{.key = key, .headers = headers_}.encode(storage_.metadata);
+    record_ = {as_bytes(input), as_bytes(storage_.metadata), options_.topic};
+    if (input.size() + key.size() >= fitting_bytes_) TRY_VOID(check_size());
+    return true;
+}
+
+bool RecordDecoder::is_blank_line(std::string_view input) const {
+    return options_.format.framing == Framing::lines && !has_arguments_ && strip_line(input).empty();
 }
 
 /// Checks the first record of an input for signs that all of it is split in the wrong places.
@@ -257,7 +284,7 @@ Result<void> RecordDecoder::check_start(std::string_view input) const {
 
     // Some spreadsheets end lines with a carriage return alone. All rows would then become the value of the first key.
     if (framing != Framing::lines || !lacks_delimiter_ || !options_.has_inline_keys()) return {};
-    const bool has_more_lines = options_.format.is_json
+    const bool has_more_lines = options_.has_json_objects()
                                     ? input.find("}\r{") != input.npos
                                     : input.find(options_.metadata.key_separator, input.find('\r')) != input.npos;
     if (!has_more_lines) return {};

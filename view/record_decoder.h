@@ -10,12 +10,13 @@
 #include <vector>
 
 #include "view/json_record_detector.h"
+#include "view/key_field.h"
 #include "view/records.h"
 
 namespace raftd::view {
 
 /// Parses `NAME=VALUE`, or `NAME` for a header without a value. The result points into `text`. Fails with `bad_input`
-/// for the form `NAME: VALUE`, which would otherwise become part of the name.
+/// for HTTP's form `NAME:VALUE`, whose value would otherwise become part of the name.
 Result<RecordHeader> parse_record_header(std::string_view text);
 
 /// Returns the error for a record of `bytes` that exceeds the cluster's `record_bytes_max`.
@@ -34,6 +35,7 @@ struct InputMetadata {
     std::string key_separator = {};         // if not empty, the key is the part of each record before this text
     std::vector<std::string> headers = {};  // each must be valid for parse_record_header()
     bool is_tombstone = false;
+    std::string key_field = {};  // if not empty, each record is a JSON object, and this field has the key
     bool operator==(const InputMetadata&) const = default;
 };
 
@@ -65,8 +67,9 @@ public:
         /// Refuse input that has JSON records or conditions. Is set if the user asks for an atomic append but names no
         /// format, because the conditions of a forgotten `jsonl` would be stored as data.
         bool refuses_json_records = false;
-        /// Like `refuses_json_records`, but only for conditions. Is set if the append is atomic as a side effect, and
-        /// its input is therefore more likely to be JSON data. Finds only conditions that lie within one record.
+        /// Like `refuses_json_records`, but only for the conditions on a position or a key. Is set if the append is
+        /// atomic as a side effect, and its input is therefore more likely to be JSON data, in which `topic` and
+        /// `topic_id` are ordinary fields. Finds only conditions that lie within one record.
         bool refuses_json_conditions = false;
         bool is_atomic = false;       // allows conditions and, for a conditional append, several topics
         bool is_conditional = false;  // the options of the append have a condition
@@ -76,15 +79,20 @@ public:
         uint64_t record_bytes_max = 0, batch_bytes_max = 0;  // the limits of the cluster
         OptionNames names = {};
 
-        /// Returns true if the input contains more than the data of its records.
-        bool has_inline_keys() const { return format.is_json || !metadata.key_separator.empty(); }
+        /// Returns true if the user has declared that each record of the input is a JSON object.
+        bool has_json_objects() const { return format.is_json || !metadata.key_field.empty(); }
+        /// Returns true if the input contains the keys of its records.
+        bool has_inline_keys() const { return has_json_objects() || !metadata.key_separator.empty(); }
     };
     explicit RecordDecoder(Options options);
 
     /// Continues the current input with `chunk`, which must stay valid until next() returns nullptr.
     void feed(ByteView chunk);
-    /// Ends the current input. Returns true if its last record lacks a delimiter, and may therefore be unfinished.
-    bool finish();
+    /// Ends the current input.
+    void finish();
+    /// Returns true if more input could have changed the last record, which lacks its delimiter and is not a complete
+    /// JSON object in a format that requires one. Must be called between finish() and next().
+    bool has_open_record() const;
     /// Starts another input, whose records are numbered from 1 again. Discards the rest of the current one.
     void start_input();
     /// Discards the records that next() has not returned, and frees all memory that buffer_bytes() does not count.
@@ -122,6 +130,8 @@ private:
     Result<bool> decode(std::string_view input);
     Result<bool> decode_json(std::string_view line);
     Result<bool> decode_keyed(std::string_view input);
+    Result<bool> decode_key_field(std::string_view input);
+    bool is_blank_line(std::string_view input) const;
     Result<void> check_start(std::string_view input) const;
     Result<void> check_not_json(std::string_view input);
     Result<void> check_size() const;
@@ -130,11 +140,13 @@ private:
     RecordSplitter splitter_;
     LineRouter router_;
     JsonRecordDetector detector_;
+    KeyField key_field_;
     std::string headers_, common_metadata_;  // encoded from the options
     uint64_t fitting_bytes_ = 0;             // a record and its metadata of at most this size are not too large
     uint64_t always_valid_bytes_ = 0;
     bool has_arguments_ = false;
-    bool lacks_delimiter_ = false;  // the result of finish()
+    bool lacks_delimiter_ = false;      // finish() has found a record without its delimiter
+    bool has_carriage_return_ = false;  // at the end of the previous record with a key field
 
     std::vector<ByteView> pieces_;  // from the splitter; those before `position_` have been decoded
     size_t position_ = 0;

@@ -79,8 +79,9 @@ std::string decode_in_chunks(const view::RecordDecoder::Options& options, std::s
 
 void check_decoder(std::string_view input) {
     using Options = view::RecordDecoder::Options;
-    for (Options options : {Options{.format = {.is_json = true}, .is_atomic = true},
-                            Options{.refuses_json_records = true}, Options{.metadata = {.key_separator = ":"}}}) {
+    for (Options options :
+         {Options{.format = {.is_json = true}, .is_atomic = true}, Options{.refuses_json_records = true},
+          Options{.metadata = {.key_separator = ":"}}, Options{.metadata = {.key_field = "key"}}}) {
         options.record_bytes_max = options.batch_bytes_max = 1000;
         require(decode_in_chunks(options, input, 3) == decode_in_chunks(options, input, SIZE_MAX));
     }

@@ -107,7 +107,7 @@ class Input(unittest.TestCase):
     def test_a_sequence_stores_a_json_document_but_no_condition(self):
         producer = json.loads(self.request("/v1/producers", method="POST")[1])
         target = "/v1/records?producer={id}&key={key}&epoch={epoch}&sequence=1".format(**producer)
-        for body in TRANSFER, json.dumps([{"topic": "ann", "topic_id": 1}], indent=2):
+        for body in TRANSFER, json.dumps([{"topic": "ann", "expect_position": 1}], indent=2):
             status, text = self.request(target, body.encode())
             self.assertEqual((status, "add format=jsonl" in text), (400, True), text)
 

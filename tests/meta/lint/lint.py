@@ -75,6 +75,7 @@ HEAVY = {
     "boost/beast": ["lib/io/asio/http_parser.cpp"],
     "boost/asio": ["lib/io/asio/*", "client/asio_runner*"],
     "boost/context": ["gateway/backend/fiber.h"],  # the only file that tells the sanitizers about its switches
+    "boost/json": ["view/record_json.cpp", "view/key_field.cpp"],
     "CLI/": ["cli/framework/flags.cpp", "conf/argument_parser.cpp", "examples/kv/*main.cpp"],
     "toml++/": ["conf/*", "examples/kv/cluster_file.cpp"],
     "nlohmann/": ["snapshot/*", "view/record_json.cpp", "daemon/*", "backup/*", "cli/*", "examples/kv/*"],

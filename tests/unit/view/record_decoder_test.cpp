@@ -37,6 +37,7 @@ TEST(RecordDecoder, CheckFindsTheErrorsOfNextInAnyChunks) {
         options.format.is_json = round % 4 == 0;
         options.refuses_json_records = round % 4 == 1;
         if (round % 4 == 2) options.metadata.key_separator = ":";
+        if (round % 8 == 3) options.metadata.key_field = "data";
         if (round % 8 > 5) options.metadata.headers = {"h=" + std::string(20, 'v')};
 
         std::string input;
@@ -47,6 +48,47 @@ TEST(RecordDecoder, CheckFindsTheErrorsOfNextInAnyChunks) {
     }
     EXPECT_GT(valid_count, 200);
     EXPECT_LT(valid_count, 1800);
+}
+
+// Otherwise a named producer would commit a record that the writer of its file then continues.
+TEST(RecordDecoder, OnlyADeclaredJsonObjectIsCompleteWithoutItsNewline) {
+    const auto is_open = [](RecordDecoder::Options options, std::string_view input) {
+        options.record_bytes_max = options.batch_bytes_max = 1000;
+        RecordDecoder decoder(options);
+        decoder.feed(as_bytes(input));
+        EXPECT_TRUE(decoder.check());
+        decoder.finish();
+        return decoder.has_open_record();
+    };
+    const RecordDecoder::Options json{.format = {.is_json = true}}, keyed{.metadata = {.key_field = "data"}};
+    for (const RecordDecoder::Options& options : {json, keyed}) {
+        EXPECT_FALSE(is_open(options, "\xef\xbb\xbf{\"data\":\"a\"}"));
+        EXPECT_FALSE(is_open(options, "{\"data\":\"a\"}\r\n{\"data\":\"b\"}\r"));
+        EXPECT_FALSE(is_open(options, "{\"data\":\"a\"}\n "));
+        EXPECT_TRUE(is_open(options, R"({"data":"a}")"));
+    }
+    EXPECT_TRUE(is_open({}, R"({"data":"a"})"));
+    EXPECT_FALSE(is_open(json, "{\"data\":\"a\"}\r\n{\"data\":\"b\"}"));
+    EXPECT_TRUE(is_open(keyed, "{\"data\":\"a\"}\r\n{\"data\":\"b\"}"));
+}
+
+// The key is a second copy of a part of the line, so a line that fits alone can be too large with its key.
+TEST(RecordDecoder, AKeyFieldCountsTowardTheSizeOfItsRecord) {
+    const RecordDecoder::Options options{
+        .metadata = {.key_field = "id"}, .record_bytes_max = 1000, .batch_bytes_max = 1200};
+    const std::string text(900, 'x');
+    EXPECT_EQ(find_invalid(options, R"({"id":1,"a":")" + text + "\"}", 100, false), 0u);
+    EXPECT_EQ(find_invalid(options, R"({"id":")" + text + "\"}", 100, false), 1u);
+    EXPECT_EQ(find_invalid(options, R"({"id":1,"a":")" + text + text + "\"}", 100, false), 1u);
+}
+
+TEST(RecordDecoder, AHeaderMayHaveAColonUnlessItHasTheFormOfHttp) {
+    for (const char* header : {"a:b", "a: b=c", "a:Bearer b==", "a:\tb=c", "a:text/plain;b=c", "a:https://b/?c=d"})
+        EXPECT_FALSE(parse_record_header(header)) << header;
+    for (const std::string name : {"app:source", "a b:c", "a;b", "https://example.org/name"}) {
+        const std::string text = name + "=x: y; z=?";
+        EXPECT_EQ(parse_record_header(text).value().name, name);
+    }
 }
 
 }  // namespace
