@@ -7,6 +7,7 @@
 #include "conf/units.h"
 #include "daemon/clients/authorization.h"
 #include "daemon/requests/new_names.h"
+#include "daemon/requests/table_shares.h"
 #include "daemon/requests/topic_policy.h"
 #include "proto/control.pb.h"
 
@@ -52,6 +53,22 @@ pb::TopicInfo& add_named_topic(pb::Response& response, const state::State& state
         base != nullptr ? state.topics().describe(base->id)->details.texts : uint16_t{0};
     if (texts != 0) state.setting_texts().describe(texts, *info.mutable_settings());
     return info;
+}
+
+/// Reports the room for new topics of `caller`, whose Permissions::topics_max allows `creatable` more.
+void describe_room(const state::State& state, const Principal& caller, uint64_t creatable, pb::Topics& topics) {
+    const auto find_room = [&](state::SharedTable table, uint64_t used, uint64_t limit) {
+        const uint64_t room = limit - std::min(used, limit);
+        if (!caller.permissions.is_limited()) return room;
+        const state::Holding holding = state.holding_of(table, owner_of(caller), caller.permissions.topics_max);
+        return std::min(room, holding.share - std::min(holding.used, holding.share));
+    };
+
+    const state::TopicLimits& limits = state.limits().topics;
+    topics.set_free_topics(
+        std::min(creatable, find_room(state::SharedTable::topics, state.topics().size(), limits.topics_max)));
+    topics.set_free_name_bytes(
+        find_room(state::SharedTable::topic_name_bytes, state.topics().name_bytes(), limits.name_bytes_max));
 }
 
 /// Adds the unapplied records before `next_position` to `info`. Their LSNs are lower than `log_end`.
@@ -300,6 +317,8 @@ void TopicService::send_validated(const Requester& to, const pb::CreateTopics& p
 
     pb::Response response = make_response(to);
     if (missing->empty()) return send_response(clients_, to, response);
+
+    describe_room(state_, *to.caller, count_creatable(to.permissions()), *response.mutable_topics());
 
     // Describe the topic as the state would create it.
     state::NamedTopic topic{};
