@@ -117,6 +117,7 @@ raftd_add_library(raftd_cli PCH raftd_proto_pch
         records/count_back.cpp
         records/exec_consumer.cpp
         records/input_files.cpp
+        records/input_topics.cpp
         records/input_validation.cpp
         records/named_producer.cpp
         records/overtaken_cursors.cpp

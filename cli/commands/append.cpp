@@ -17,6 +17,7 @@
 #include "cli/records/input_validation.h"
 #include "cli/records/topic_lookups.h"
 #include "cli/records/topic_scope.h"
+#include "client/asio_runner.h"
 
 namespace raftd::cli {
 // append_resolve.cpp
@@ -31,7 +32,7 @@ constexpr Duration kQuietFileTime = seconds(1);
 
 RecordDecoder::Options make_decoder_options(const AppendFlags& options, const client::Limits& limits) {
     return {.format = options.format(),
-            .refuses_json_records = options.atomic && !options.named_format,
+            .refuses_json_records = options.atomic && !options.named_format && options.key_field.empty(),
             .refuses_json_conditions = options.is_one_append() && !options.named_format,
             .is_atomic = options.is_one_append(),
             .is_conditional = options.expected().has_value(),
@@ -220,33 +221,27 @@ private:
     void finish_file(const InputFile& file, const std::string& path) {
         // A file that is still growing can end inside a record. Once that part was committed, the finished input would
         // differ from the log, and no run could resume. A record that is only skipped does no harm.
-        const bool lacks_delimiter = decoder_.finish();
-        const bool is_only_compared = producer_.is_skipping() || producer_.has_atomic_append();
-        if (lacks_delimiter && !is_only_compared && may_be_unfinished(file, path))
-            return outcomes_.on_input_error(unfinished_record_error(path, options_.format().framing));
+        decoder_.finish();
+        if (options_.producer.empty() || producer_.is_skipping() || producer_.has_atomic_append()) return add_records();
 
-        // No delimiter shows whether a raw record or an atomic append is complete, and neither can be continued.
-        const bool is_one_unit = options_.is_one_append() || options_.format().framing == Framing::raw;
-        const bool is_new_file = !options_.producer.empty() && !is_only_compared && is_regular_input(path);
-        if (is_one_unit && is_new_file && file.is_being_written())
-            return outcomes_.on_input_error(error(Errc::bad_input,
-                                                  path + " is still being written, so it was not appended",
-                                                  "repeat the command once the writer has closed the file"));
-        add_records();
+        const bool is_open = decoder_.has_open_record(), needs_delimiter = is_open && options_.resume;
+        const bool depends_on_writer = !needs_delimiter && (is_open || options_.is_one_unit());
+        Writer writer = Writer::none;
+        if (depends_on_writer && is_regular_input(path))
+            writer = wait_for_writer(file, is_open ? kQuietFileTime : Duration{});
+        if (writer == Writer::none && !needs_delimiter) return add_records();
+        outcomes_.on_input_error(unfinished_input_error(context_, options_, {path, writer, is_open}));
     }
 
-    /// Returns true if a named producer must assume that the input `path`, which has ended, will be continued.
-    bool may_be_unfinished(const InputFile& file, const std::string& path) {
-        if (producer_.is_resuming()) return true;
-        if (options_.producer.empty() || !is_regular_input(path)) return false;
-
-        // Some writers show only by their next write.
-        const Instant deadline = admin_.now() + kQuietFileTime;
-        while (!file.is_being_written()) {
-            if (admin_.now() >= deadline || should_stop()) return false;
+    /// Watches `file`, which has ended, for up to `wait`, because some writers show only by their next write.
+    Writer wait_for_writer(const InputFile& file, Duration wait) {
+        const WallTime now = client::make_asio_runner({})->clock().wall();
+        const Instant deadline = admin_.now() + wait;
+        while (true) {
+            const Writer writer = file.find_writer(now);
+            if (writer != Writer::none || admin_.now() >= deadline || should_stop()) return writer;
             poll_once(-1);
         }
-        return true;
     }
 
     /// Appends the records that the decoder has. Those before an invalid one are still appended.
@@ -348,8 +343,10 @@ Result<void> check_append_input(const AppendFlags& options) {
     if (options.tombstone && (!options.records.empty() || !options.files.empty()))
         return error(Errc::bad_input, "a tombstone cannot have data", "omit --tombstone, or the records");
     if (options.format().is_json && options.metadata() != InputMetadata{})
-        return error(Errc::bad_input, "--format jsonl cannot be used with --key, --key-separator or --header",
-                     "put the key and the headers in each line");
+        return error(Errc::bad_input,
+                     "--format jsonl cannot be used with --key, --key-separator, --key-field or --header",
+                     options.key_field.empty() ? "put the key and the headers in each line"
+                                               : "omit --format to store each line as it is");
 
     for (const std::string& header : options.headers)
         if (const Result<RecordHeader> valid = parse_record_header(header); !valid)
@@ -449,8 +446,14 @@ Flag add_format_flags(Command& command, AppendFlags& options) {
                      "with --format jsonl, disregard the topic that each line names, to copy records elsewhere");
 
     const Flag key = command.add_string("--key KEY", options.key, "give each record this key");
-    command.add_string("--key-separator SEP", options.key_separator, "the part of each record before SEP is its key")
-        .excludes(key);
+    Flag separator = command.add_string("--key-separator SEP", options.key_separator,
+                                        "the part of each record before SEP is its key");
+    separator.excludes(key);
+    command
+        .add_string("--key-field NAME", options.key_field,
+                    "each record is a JSON object, and the string or integer in its top-level field NAME is its key")
+        .excludes(key)
+        .excludes(separator);
     command.add_string("--header NAME=VALUE", options.headers, "give each record this header; may be repeated");
     command.add_flag("--tombstone", options.tombstone, "append a record that deletes --key").needs(key);
     return key;

@@ -34,19 +34,24 @@ struct AppendFlags {
     std::string resolve;                      // --resolve PRODUCER:SEQUENCE
     std::string key;                          // --key
     std::string key_separator;                // --key-separator
+    std::string key_field;                    // --key-field
     std::vector<std::string> headers;         // --header
     bool tombstone = false;                   // --tombstone
 
     /// Returns true if the entire input becomes one append, as with --atomic.
     bool is_one_append() const { return atomic || expect_key_lsn || !id.empty(); }
+    /// Returns true if no delimiter shows whether the input is complete, and no later run can continue it.
+    bool is_one_unit() const { return is_one_append() || format().framing == Framing::raw; }
     InputFormat format() const { return named_format.value_or(InputFormat{}); }
-    InputMetadata metadata() const { return {null_if_empty(key), key_separator, headers, tombstone}; }
+    InputMetadata metadata() const { return {null_if_empty(key), key_separator, headers, tombstone, key_field}; }
     /// Returns the files to read, where "-" is standard input. There are none if the records are arguments.
     std::vector<std::string> inputs() const {
         return records.empty() && files.empty() ? std::vector<std::string>{"-"} : files;
     }
     /// Returns true if each line of the input is one record, so that their numbers are the same.
-    bool has_plain_lines() const { return records.empty() && format() == InputFormat{} && key_separator.empty(); }
+    bool has_plain_lines() const {
+        return records.empty() && format() == InputFormat{} && key_separator.empty() && key_field.empty();
+    }
     /// Returns the scope in which expected() counts, given that of --topic.
     Scope condition_scope(const Scope& own) const { return expect_position != Position{} ? own : Scope(); }
 

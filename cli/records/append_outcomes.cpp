@@ -44,6 +44,7 @@ std::string command_to_continue(const AppendFlags& options, uint64_t number, con
     };
     add_flag("--key", options.key);
     add_flag("--key-separator", options.key_separator);
+    add_flag("--key-field", options.key_field);
     for (const std::string& header : options.headers) add_flag("--header", header);
     add_flag("--producer", options.producer);
     return command;

@@ -149,6 +149,7 @@ Result<client::EncodedBatch> AtomicInput::resolve_topics(Client& client, TopicId
     }
 
     ids.expect(creatable);
+    ids.require_all();
     for (const std::string& name : creatable) {
         TRY(id, ids.create(name));
         topics_.at(name).id = id;

@@ -14,6 +14,8 @@ namespace raftd::cli {
 namespace {
 
 constexpr size_t kInputBufferBytes = 256u << 10;
+/// A file whose writers are invisible counts as complete once it has not changed for this long.
+constexpr int64_t kSettledFileSeconds = 3600;
 
 /// Fails if `fd` is a terminal that may have dropped the end of `chunk`, the result of one read. Then also discards the
 /// terminal's pending input, which the shell would otherwise run.
@@ -30,6 +32,17 @@ Result<void> check_terminal_input(int fd, std::string_view chunk) {
         Errc::bad_input,
         fmt::format("the terminal cuts lines off after {} bytes, so this line was not appended", kTerminalLineBytes),
         "save long records in a file, and run raftctl append --file FILE");
+}
+
+/// Returns the current command, changed to resume and to read standard input instead of `path`.
+std::string command_to_resume_from_pipe(const Context& context, const AppendFlags& options, const std::string& path) {
+    Context changed = context;
+    std::vector<std::string>& words = changed.arguments;
+    for (size_t i = 1; i < words.size(); ++i) {
+        if (words[i] == "--file=" + path) words[i] = "--file=-";
+        if (words[i] == path && words[i - 1] == "--file") words[i] = "-";
+    }
+    return options.resume ? command_line(changed) : command_line_with_flag(changed, {"--resume"});
 }
 
 }  // namespace
@@ -56,15 +69,20 @@ Result<ByteView> InputFile::read() {
     return as_bytes(chunk);
 }
 
-bool InputFile::is_being_written() const {
-    // Linux grants the file's owner a read lease only if there is no writer. A writer that arrives before the lease is
-    // released causes a signal, which must be one that is ignored.
+Writer InputFile::find_writer(WallTime now) const {
+    // Linux grants a read lease only if there is no writer. A writer that arrives before the lease is released causes a
+    // signal, which must be one that is ignored.
     ::fcntl(fd_, F_SETSIG, SIGURG);
-    if (::fcntl(fd_, F_SETLEASE, F_RDLCK) != 0 && errno == EAGAIN) return true;
+    const bool has_lease = ::fcntl(fd_, F_SETLEASE, F_RDLCK) == 0;
+    if (!has_lease && errno == EAGAIN) return Writer::present;
     ::fcntl(fd_, F_SETLEASE, F_UNLCK);
 
     struct stat st {};
-    return ::fstat(fd_, &st) == 0 && st.st_size > ::lseek(fd_, 0, SEEK_CUR);
+    if (::fstat(fd_, &st) != 0) return Writer::unknown;
+    if (st.st_size > ::lseek(fd_, 0, SEEK_CUR)) return Writer::present;
+
+    // Any other failure says nothing about writers: only a file's owner gets a lease, and some file systems have none.
+    return has_lease || st.st_mtime < unix_ms(now) / 1000 - kSettledFileSeconds ? Writer::none : Writer::unknown;
 }
 
 Result<ByteView> InputFile::read_at(uint64_t offset, uint64_t bytes_max) {
@@ -99,17 +117,32 @@ Result<uint64_t> total_input_bytes(const std::vector<std::string>& files) {
     return is_size_known ? bytes : 0;
 }
 
-Error unfinished_record_error(const std::string& path, Framing framing) {
-    const bool is_lines = framing == Framing::lines;
-    const std::string unit = is_lines ? "line" : "record";
-    const std::string delimiter = is_lines ? "newline" : "NUL byte";
-    const std::string writer = is_lines ? "echo" : "printf '\\0'";
-    const std::string command = path == "-" ? fmt::format("{{ cat; {}; }} | raftctl append ...", writer)
-                                            : fmt::format("{} >> {}", writer, shell_quote(path));
+Error unfinished_input_error(const Context& context, const AppendFlags& options, const UnfinishedInput& input) {
+    const std::string& path = input.path;
+    const std::string source = is_regular_input(path) ? "cat " + shell_quote(path) : "cat";
+    const std::string resume = command_to_resume_from_pipe(context, options, path);
+    const char* cause = input.writer == Writer::unknown
+                            ? " (the file has changed within an hour, and this user cannot see its writers)"
+                            : "";
+
+    if (!input.has_open_record && input.writer == Writer::present)
+        return error(Errc::bad_input, path + " is still being written, so it was not appended",
+                     "repeat the command once the writer has closed the file");
+    if (!input.has_open_record)
+        return error(Errc::bad_input, fmt::format("{} may be unfinished, so it was not appended{}", path, cause),
+                     fmt::format("once the file is complete, run: {} | {}", source, resume));
+
+    const bool is_lines = options.format().framing == Framing::lines;
+    const char* unit = is_lines ? "line" : "record";
+    const char* delimiter = is_lines ? "newline" : "NUL byte";
+    const char* printer = is_lines ? "echo" : "printf '\\0'";
+    const bool can_edit = is_regular_input(path) && ::access(path.c_str(), W_OK) == 0 && !options.is_one_unit();
+    const std::string command = can_edit ? fmt::format("{} >> {}", printer, shell_quote(path))
+                                         : fmt::format("{{ {}; {}; }} | {}", source, printer, resume);
 
     return error(Errc::bad_input,
-                 fmt::format("the last {} of {} does not end with a {}, so it may be unfinished and was not appended",
-                             unit, path == "-" ? "standard input" : path, delimiter),
+                 fmt::format("the last {} of {} does not end with a {}, so it may be unfinished and was not appended{}",
+                             unit, path == "-" ? "standard input" : path, delimiter, cause),
                  fmt::format("repeat the command once the {} is finished; if it already is, add the {}: {}", unit,
                              delimiter, command));
 }

@@ -4,10 +4,17 @@
 #include <string>
 #include <vector>
 
-#include "cli/framework/command.h"
-#include "view/records.h"
+#include "base/time_types.h"
+#include "cli/records/append_flags.h"
 
 namespace raftd::cli {
+
+/// Whether a process may continue a file.
+enum class Writer : uint8_t {
+    none,
+    present,  // the file is open for writing, or has grown
+    unknown,  // the file has changed recently, and the kernel does not tell this process whether it is still open
+};
 
 /// A file, or standard input if the path is "-". All errors have the code `bad_input`.
 class InputFile {
@@ -27,8 +34,8 @@ public:
     Result<ByteView> read();
     /// Returns true once read() has reached the end.
     bool has_ended() const { return has_ended_; }
-    /// Returns true if a regular file, which has ended, has grown since, or if it is known to be open for writing.
-    bool is_being_written() const;
+    /// Returns whether a regular file, which has ended, may be continued.
+    Writer find_writer(WallTime now) const;
     /// Returns up to `bytes_max` bytes of a regular file from `offset` on, without affecting the position of read().
     Result<ByteView> read_at(uint64_t offset, uint64_t bytes_max);
 
@@ -44,9 +51,15 @@ bool is_regular_input(const std::string& path);
 /// Returns a `bad_input` error if a file is unreadable or is a directory, so that the command can fail before
 /// appending anything.
 Result<uint64_t> total_input_bytes(const std::vector<std::string>& files);
-/// Returns the error for input that ends without the delimiter of its last record, which is therefore held back.
-/// `path` is the input file, or "-" for standard input.
-Error unfinished_record_error(const std::string& path, Framing framing);
+
+/// An input whose end is held back, because it may be unfinished.
+struct UnfinishedInput {
+    std::string path;  // "-" for standard input
+    Writer writer = Writer::none;
+    bool has_open_record = false;  // see RecordDecoder::has_open_record()
+};
+/// Returns the error for `input`, whose hint tells how to append it if it is complete.
+Error unfinished_input_error(const Context& context, const AppendFlags& options, const UnfinishedInput& input);
 /// Prints a hint about --file if one of `records` is the name of an existing file. Users may expect `raftctl
 /// append f.txt` to append the file's contents.
 void warn_if_record_is_filename(const Context& context, const std::vector<std::string>& records);

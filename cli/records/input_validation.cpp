@@ -3,13 +3,8 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
-#include <set>
-
-#include "base/format.h"
-#include "base/record_metadata.h"
 #include "cli/records/input_files.h"
-#include "client/batch.h"
-#include "client/partitions.h"
+#include "cli/records/input_topics.h"
 
 namespace raftd::cli {
 namespace {
@@ -54,31 +49,20 @@ bool has_only_short_records(InputFile& file, FileRange range, Framing framing, u
     return true;
 }
 
-using KeyedTopics = std::set<std::string, std::less<>>;
-
-/// Checks the records that `decoder` has, and adds the topics of JSON lines with a key to `topics`. In the other
-/// formats, all records have one topic and all or none have a key, so the cluster refuses the first batch.
-Result<void> check_decoded(const AppendFlags& options, RecordDecoder& decoder, KeyedTopics& topics) {
+/// Checks the records that `decoder` has, and adds the topics of JSON lines to `topics`. In the other formats, all
+/// records have one topic and all or none have a key, so the cluster refuses the first batch.
+Result<void> check_decoded(const AppendFlags& options, RecordDecoder& decoder, InputTopics& topics) {
     if (!options.format().is_json) return decoder.check();
 
     while (true) {
         TRY(record, decoder.next());
         if (record == nullptr) return {};
-        if (record->topic.empty() || topics.contains(record->topic)) continue;
-
-        const std::optional<RecordMetadata> metadata = RecordMetadata::decode(record->metadata);
-        if (metadata && metadata->key) topics.emplace(record->topic);
-
-        // No cluster can have more topics, and the set must not exhaust the memory.
-        constexpr size_t kTopicsMax = 100'000;
-        if (topics.size() > kTopicsMax)
-            return decoder.locate(error(Errc::bad_input, Reason::too_large,
-                                        fmt::format("the input has keys for more than {} topics", kTopicsMax)));
+        if (const Result<void> added = topics.add(*record); !added) return decoder.locate(added.error());
     }
 }
 
 Result<void> validate_file(const AppendFlags& options, const std::string& path, RecordDecoder& decoder,
-                           KeyedTopics& topics) {
+                           InputTopics& topics) {
     // Opening a named pipe would block, or take the place of its real reader.
     if (path != "-" && !is_regular_input(path)) return {};
     InputFile file(path);
@@ -102,9 +86,9 @@ Result<void> validate_file(const AppendFlags& options, const std::string& path, 
 
     // A last record that may be unfinished is held back, so it must not stop the records before it. If it is merely
     // invalid, the next run resumes there.
-    const bool lacks_delimiter = decoder.finish();
+    decoder.finish();
     const bool may_hold_back = options.resume || (!options.producer.empty() && path != "-");
-    if (lacks_delimiter && may_hold_back) return {};
+    if (may_hold_back && decoder.has_open_record()) return {};
     return check_decoded(options, decoder, topics);
 }
 
@@ -114,21 +98,17 @@ Result<void> validate_input(const AppendFlags& options, RecordDecoder decoder, C
     // An atomic append sends nothing before it has decoded all of its input.
     if (options.is_one_append()) return {};
 
+    InputTopics topics;
     for (const std::string& record : options.records) decoder.add_argument(as_bytes(record));
-    if (const Result<void> valid = decoder.check(); !valid) return with_prefix("nothing was appended: ", valid.error());
+    if (const Result<void> valid = check_decoded(options, decoder, topics); !valid)
+        return with_prefix("nothing was appended: ", valid.error());
 
-    KeyedTopics topics;
     for (const std::string& path : options.inputs())
         if (const Result<void> valid = validate_file(options, path, decoder, topics); !valid)
             return with_prefix("nothing was appended: " + (path == "-" ? "" : path + ": "), valid.error());
 
-    for (const std::string& topic : topics) {
-        client::EncodedBatch keyed;
-        keyed.topic = topic;
-        keyed.has_keys = true;
-        if (const Result<void> valid = client::check_keyed_topics(client, keyed); !valid && !is_interrupted())
-            return with_prefix("nothing was appended: ", valid.error());
-    }
+    if (const Result<void> valid = topics.check(client); !valid && !is_interrupted())
+        return with_prefix("nothing was appended: ", valid.error());
     return {};
 }
 

@@ -9,7 +9,7 @@ namespace raftd::cli {
 
 /// Returns the first error that `decoder`, which must be unused, would find in the arguments or in a regular file,
 /// including one on standard input. Does not consume input, and reads no pipe. Returns success after an interrupt.
-/// Also fails if a JSON line has a key for the bare name of a partitioned topic, which it looks up with `client`.
+/// Also fails if the cluster of `client` would refuse the topic of a JSON line (input_topics.h).
 Result<void> validate_input(const AppendFlags& options, RecordDecoder decoder, Client& client);
 
 }  // namespace raftd::cli

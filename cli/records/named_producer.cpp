@@ -103,7 +103,9 @@ bool NamedProducer::find_met_condition(uint64_t records, const std::vector<clien
 
 std::optional<std::string> NamedProducer::resume_command() const {
     if (!can_resume_) return std::nullopt;
-    return is_resuming_ ? command_line(context_) : command_line_with_flag(context_, {"--resume"});
+    // A regular file needs no --resume, which would hold back a last line without a newline.
+    const bool needs_flag = !is_resuming_ && std::ranges::none_of(options_.files, is_regular_input);
+    return needs_flag ? command_line_with_flag(context_, {"--resume"}) : command_line(context_);
 }
 
 Result<void> NamedProducer::skip(const DecodedRecord& record, const Scope& topic) {

@@ -19,8 +19,6 @@ public:
     /// Opens the producer of --producer, which fences its previous owner. `topic` is the scope of --topic, and has no
     /// ID if the topic is missing.
     Result<void> open(const Scope& topic);
-    /// Returns true if this run skips what the producer has appended.
-    bool is_resuming() const { return is_resuming_; }
     /// Returns true if an earlier run has met the condition of --expect-lsn or --expect-position.
     bool has_met_condition() const { return has_met_condition_; }
     /// Returns the command that would continue this run, if there is one.

@@ -12,9 +12,6 @@
 namespace raftd::cli {
 namespace {
 
-/// Members accept a request of 4 KiB from any client and with any settings.
-constexpr size_t kGroupBytesMax = 4000, kNameOverheadBytes = 4;
-
 /// Returns a text that sorts after the names of all partitions of `name`, because `;` follows `:`.
 std::string after_partitions(const std::string& name) { return name + ";"; }
 
@@ -28,7 +25,10 @@ Result<ExistingTopics> find_existing_topics(Client& client, const std::vector<st
     for (const std::string& name : names) request.mutable_get_topics()->add_names(Scope(name).name());
     TRY(response, client::leader_of(client).call(request.SerializeAsString(), client::Authority::caller));
     const pb::Topics& found = response.message->topics();
-    for (const pb::TopicInfo& topic : found.topics()) existing.ids[topic.name()] = TopicId{topic.id()};
+    for (const pb::TopicInfo& topic : found.topics()) {
+        existing.ids[topic.name()] = TopicId{topic.id()};
+        if (topic.has_partitions()) existing.partitioned.insert(topic.name());
+    }
     existing.is_limited = found.total() == 0;  // such a credential does not learn the number of topics
     return existing;
 }
@@ -93,7 +93,7 @@ std::vector<std::string> TopicIds::next_group(std::string_view first) {
         const std::string_view base = base_name_of(text);
         const bool adds_partition = text.ends_with(":1") && (names.contains(base) || ids_.contains(base));
         bytes += text.size() + kNameOverheadBytes;
-        if (adds_partition || bytes > kGroupBytesMax || !names.insert(Scope(text).name()).second) break;
+        if (adds_partition || bytes > kNameGroupBytesMax || !names.insert(Scope(text).name()).second) break;
         group.push_back(text);
     }
     return group;
@@ -130,6 +130,7 @@ Result<TopicId> TopicIds::create(std::string_view name) {
     std::vector<std::string> names = group;
     for (std::string& text : names) text = Scope(text).name();  // without any `@0`
     Result<std::vector<TopicInfo>> topics = connection_.client.create_topics(names);
+    if (!topics && requires_all_) return topics.error();
     if (!topics && group.size() > 1 && may_concern_one_topic(topics.error())) {
         expected_.clear();
         return create(name);

@@ -7,15 +7,20 @@
 #include <deque>
 #include <functional>
 #include <map>
+#include <set>
 #include <span>
 
 #include "cli/cluster/connect.h"
 
 namespace raftd::cli {
 
+/// Members accept a request of 4 KiB from any client and with any settings. Each name in it has some overhead.
+inline constexpr size_t kNameGroupBytesMax = 4000, kNameOverheadBytes = 4;
+
 /// The result of find_existing_topics().
 struct ExistingTopics {
     std::map<std::string, TopicId> ids;  // by name
+    std::set<std::string> partitioned;   // the names of those that are partition 0 of several
     bool is_limited = false;             // the credential is limited to patterns; valid only if a topic was found
 };
 /// Looks up `names` in one request, and omits those that are missing. Requires at most kTopicsPerCommandMax names.
@@ -44,6 +49,8 @@ public:
     /// Announces the topics that the next calls of find() and create() will name, in order. Those calls then handle
     /// several of them in one request.
     void expect(std::deque<std::string> names) { expected_ = std::move(names); }
+    /// Makes create() fail as soon as an expected topic cannot be created, instead of creating those before it.
+    void require_all() { requires_all_ = true; }
 
     /// Returns the ID of the topic `name`, or kNoTopic for an empty name. Fails if the topic is missing.
     Result<TopicId> find(std::string_view name);
@@ -57,6 +64,7 @@ private:
     ClusterConnection& connection_;
     std::map<std::string, TopicId, std::less<>> ids_;
     std::deque<std::string> expected_;
+    bool requires_all_ = false;
 };
 
 }  // namespace raftd::cli
