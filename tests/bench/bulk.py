@@ -1,6 +1,7 @@
 """Measures bulk transfers of uneven text with raftctl, and what they cost a reader of a few records.
 
   transfers  Imports lines into three members and exports them again. With --previous, the two builds take turns.
+  keys       Imports a file of JSON lines with --key-field, and the same keys and lines with --key-separator.
   neighbors  Counts the bytes that a member reads from its files for the 6 records of a topic or a pattern, with an
              import between any two records. Compares that with ten times the import, in segments and in archives.
 
@@ -10,6 +11,7 @@ return exactly the appended records.
 
 import argparse
 import contextlib
+import json
 import re
 import statistics
 import subprocess
@@ -37,8 +39,8 @@ ARCHIVE_SETTINGS = [("log", "segment_bytes = '4MiB'"), ("snapshot", "wal_keep_by
 def add_arguments(add: Callable) -> None:
     add("--part", action="append", choices=list(PARTS), help="run only this part")
     add("--previous", type=Path, metavar="DIR", help="transfers: compare with the raftd and raftctl in this directory")
-    add("--lines", type=positive(int), default=500_000, help="transfers: lines of each import (default: %(default)s)")
-    add("--rounds", type=positive(int), default=5, help="transfers: number of rounds (default: %(default)s)")
+    add("--lines", type=positive(int), default=500_000, help="lines of each import (default: %(default)s)")
+    add("--rounds", type=positive(int), default=5, help="number of rounds (default: %(default)s)")
 
 
 def time_raftctl(cluster: Cluster, *arguments: object, stdin: bytes = b"") -> tuple[float, bytes]:
@@ -83,6 +85,31 @@ def measure_transfers(options: argparse.Namespace, programs: Path, work: Path) -
             yield ratio_row(f"{title}, against the previous build", found["current"], found["previous"], key, unit)
         else:
             yield make_row(title, statistics.median(each[key] for each in found["current"]), "", unit)
+
+
+def measure_keyed_imports(options: argparse.Namespace, programs: Path, work: Path) -> Iterator[list[str]]:
+    lines = make_lines(options.lines)
+    (work / "field").write_bytes(b"".join(line + b"\n" for line in lines))
+    (work / "separator").write_bytes(b"".join(b"%s\t%s\n" % (json.loads(line)["request"].encode(), line)
+                                              for line in lines))
+    cluster = Cluster(programs, work, "keys", ("--nodes", 3, "--no-http"))
+
+    def import_file(kind: str, value: str) -> dict[str, float]:
+        seconds, _ = time_raftctl(cluster, "append", "-q", "--topic", kind, f"--key-{kind}", value,
+                                  "--file", work / kind)
+        cluster.wait_for_background_writes()
+        return {"import": len(lines) / seconds}
+
+    try:
+        found = interleave({kind: partial(import_file, kind, value)
+                            for kind, value in (("field", "request"), ("separator", "\t"))}, options.rounds)
+        last = [cluster.ctl("tail", "--topic", kind, "-n", 1, "--with-key") for kind in found]
+        if last[0] != last[1]:
+            fail("the two imports have stored different records")
+    finally:
+        cluster.stop()
+    yield ratio_row("Import with --key-field, against --key-separator", found["field"], found["separator"], "import",
+                    "records/s", at_least=0.5)
 
 
 def count_read_bytes(cluster: Cluster, scope: str) -> int:
@@ -139,7 +166,7 @@ def measure_neighbors(_: argparse.Namespace, programs: Path, work: Path) -> Iter
                            f"{many[kind]:,} against {few[kind]:,} bytes", "x", at_most=1.5)
 
 
-PARTS = {"transfers": measure_transfers, "neighbors": measure_neighbors}
+PARTS = {"transfers": measure_transfers, "keys": measure_keyed_imports, "neighbors": measure_neighbors}
 
 
 def measure(options: argparse.Namespace, programs: Path, work: Path) -> dict:

@@ -33,15 +33,14 @@ class Imports(unittest.TestCase):
     @long_tier
     def test_a_million_rows_show_progress_and_resume_after_a_kill(self):
         lines = "".join(f'{{"customer":{number % 1000},"page":"/{number}"}}\n' for number in range(ROWS))
-        (self.cluster.dir / "visits.jsonl").write_text(lines)
-        self.run_command("> visits.records")
+        (self.cluster.dir / "visits.jsonl").write_text(lines.removesuffix("\n"))
 
         # The positions go to a pipe that is read slowly, so the import is still running when its progress is due.
         own, peer = pty.openpty()
         self.addCleanup(os.close, own)
         self.addCleanup(os.close, peer)
         os.set_blocking(own, False)
-        words = find_command("--file visits.records").removesuffix("> /dev/null").split()
+        words = find_command("--file visits.jsonl").removesuffix("> /dev/null").split()
         with subprocess.Popen(words, cwd=self.cluster.dir, env=ENVIRONMENT, stdout=subprocess.PIPE,
                               stderr=peer) as importer:
             def has_shown_progress():
@@ -55,7 +54,7 @@ class Imports(unittest.TestCase):
                 importer.kill()
         self.assertLess(json.loads(self.cluster.run("get", "end", "-o", "jsonl").stdout)["position"], ROWS)
 
-        self.run_command("--file visits.records")
+        self.run_command("--file visits.jsonl")
         self.assertTrue(self.cluster.run("tail", "--topic", "visits", "--from", 1).stdout == lines)
         self.assertEqual(self.cluster.run("get", "end", "--topic", "visits", "--key", 7).stdout.strip(),
                          '{"customer":7,"page":"/999007"}')
@@ -69,18 +68,18 @@ class Imports(unittest.TestCase):
         self.assertEqual([(record["key"], json.loads(record["data"])["name"]) for record in map(json.loads, exported)],
                          [("007", 'a "b"\r\nc'), ("9007199254740993", "é\\")])
 
-        for key in "", '"customer":null', f'"customer":{2 ** 64 - 1}':
-            (self.cluster.dir / "visits.jsonl").write_text(f'{{{key}}}\n{{"customer":1}}\n')
-            self.assertNotEqual(self.run_command("> visits.records", check=False), 0)
+        for key in "", '"customer":null', f'"customer":{2 ** 64}':
+            (self.cluster.dir / "visits.jsonl").write_text(f'{{"customer":1}}\n{{{key}}}\n')
+            self.assertEqual(self.run_command("--file visits.jsonl", check=False), 2)
+        self.assertNotIn("visits", self.cluster.run("topic", "list").stdout)
 
     @long_tier
     def test_json_lines_are_stored_exactly(self):
-        # jq 1.6 rounds these keys, and with -R it corrupts a character that spans a multiple of 4 KiB in a line.
-        records = [(str(key), f'{{"customer":{key},\t"page":"{"€" * 5000}"}}') for key in (2 ** 60 + 1, 2 ** 60 + 2)]
-        text = "\ufeff" + "".join(line + "\r\n\r\n\n" for _, line in records)
+        # A double cannot tell these keys apart.
+        records = [(str(key), f'{{"customer":{key},\t"page":"{"€" * 5000}"}}\r') for key in (2 ** 60, 2 ** 60 + 1)]
+        text = "\ufeff" + "".join(line + "\n\r\n\n" for _, line in records)
         (self.cluster.dir / "visits.jsonl").write_bytes(text.encode())
-        self.run_command("> visits.records")
-        self.run_command("--file visits.records")
+        self.run_command("--file visits.jsonl")
         exported = self.cluster.run("tail", "--topic", "visits", "-o", "jsonl").stdout.splitlines()
         self.assertTrue([(record["key"], record["data"]) for record in map(json.loads, exported)] == records)
 
