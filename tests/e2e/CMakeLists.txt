@@ -3,7 +3,7 @@
 # smallest tier, and e2e.NAME.ci and e2e.NAME.long run the rest.
 
 # The tests that need each group of packages from scripts/setup, in addition to `clients`.
-set(groups browser clocks cow data ext4 git kafka network node prometheus proxies pytest s3 shells strace)
+set(groups browser clocks cow data ext4 git helm kafka network node prometheus proxies pytest s3 shells strace)
 set(need_browser dashboard dashboard.long dashboard_outage dashboard_outage.long dashboard_records
     dashboard_records.long gateway_tls.ci javascript kafka_listeners.long kcat.long proxy.long timeline timeline.long)
 set(need_clocks clocks disk_format.ci mixed mixed.long)
@@ -12,6 +12,7 @@ set(need_data import_recipe import_recipe.long transcript.ci)
 set(need_ext4 failed_disk failed_disk.long full_disk full_disk.long keyed_transfers power_loss power_loss.long transfers
     why.ci)
 set(need_git history.long keyed_transfers owners.long s3.long token_rotation.long transfers upgrade)
+set(need_helm helm)
 set(need_kafka confluent_kafka kafka kafka.long kafka_clients kafka_frameworks kafka_frameworks.long kafka_net owners
     sharing.ci sharing.long
     token_rotation)
@@ -62,7 +63,7 @@ function(raftd_add_e2e_test name tier module)
         set_tests_properties(e2e.${name} PROPERTIES FIXTURES_REQUIRED examples)
     endif()
     # These programs use raftctl's default ports, as the commands in the documentation do.
-    if(name MATCHES "^(identity|kv|running|transcript)($|\\.)")
+    if(name MATCHES "^(identity|kv|running|sandbox|transcript)($|\\.)")
         set_tests_properties(e2e.${name} PROPERTIES RESOURCE_LOCK default_ports)
     endif()
     # These programs measure a member's memory, and the address sanitizer would retain 256 MiB of freed memory.

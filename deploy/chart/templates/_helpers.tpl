@@ -188,7 +188,7 @@ envFrom:
     {{- fail (printf "initialMembers must remain %s; to scale the cluster, change only replicas" $installed) }}
   {{- end }}
   {{- if not (has (include "raftd.retention" $) (list "" (dig "metadata" "annotations" "raftd/retention" "" .))) }}
-    {{- fail "retention applies only to a new cluster; keep or clear it, and run `raftctl retention set` in a pod" }}
+    {{- fail "retention applies only to a new cluster; keep or clear it, and run `raftctl retention set` in a pod; if the pods have refused the old value, uninstall and install again" }}
   {{- end }}
 {{- else }}
   {{- /* No check can ask a cluster that is not running, but a volume shows that its pod may still be a member. */}}
