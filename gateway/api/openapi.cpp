@@ -117,6 +117,10 @@ Json parameters_json(const Route& route) {
     list.add(parameter_json("Raftd-Cluster", "header", false,
                             "the ID of the only cluster that may execute the request, or its first eight digits",
                             type_json("string")));
+    if (route.operation == Operation::append)
+        list.add(parameter_json("Idempotency-Key", "header", false,
+                                "an ID, quoted or not, that makes the request atomic and safe to repeat, like `id`",
+                                parameter_schema(ParamType::opaque)));
     if (route.operation == Operation::read_records)
         list.add(parameter_json("Last-Event-ID", "header", false, "resume an event stream after this event",
                                 type_json("string")));

@@ -246,17 +246,25 @@ struct OffsetDeleteResponse {
 
 // The cluster
 
+/// The values of the endpoint type in DescribeCluster.
+inline constexpr int8_t kBrokerEndpoints = 1, kControllerEndpoints = 2;
+
 struct DescribeClusterRequest {
     bool wants_operations = false;
-    void describe(Codec& codec) { codec(wants_operations); }
+    int8_t endpoint_type = kBrokerEndpoints;
+    void describe(Codec& codec) {
+        codec(wants_operations);
+        codec.since(1, endpoint_type);
+    }
 };
 
 struct DescribeClusterResponse {
     MetadataResponse cluster = {};  // without topics
+    Failure failure = {};
     void describe(Codec& codec) {
         codec.constant(0, kNoThrottling);
-        codec.constant(0, ErrorCode::none);
-        codec.constant(0, std::optional<std::string>());  // error message
+        codec(failure.code, failure.message);
+        codec.constant(1, kBrokerEndpoints);
         codec(cluster.cluster_id, cluster.controller_id, cluster.brokers, cluster.cluster_operations);
     }
 };

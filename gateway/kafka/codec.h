@@ -73,6 +73,8 @@ enum class ErrorCode : int16_t {
     fenced_instance_id = 82,
     group_subscribed_to_topic = 86,
     invalid_record = 87,
+    mismatched_endpoint_type = 114,
+    unsupported_endpoint_type = 115,
 };
 
 /// An error code with an explanation, for the responses that can carry one.

@@ -147,7 +147,7 @@ std::span<const Connection::Api> Connection::apis() {
         {{42, 0, 2}, with_request(handle_delete_groups), kChecksGrants},
         {{44, 0, 1}, with_request(handle_incremental_alter_configs), kChecksGrants},
         {{47, 0, 0}, with_request(handle_offset_delete), kChecksGrants},
-        {{60, 0, 0}, with_request(handle_describe_cluster), kChecksGrants},
+        {{60, 0, 1}, with_request(handle_describe_cluster), kChecksGrants},
         // Unless this request is listed, librdkafka with group.protocol=consumer waits forever and reports nothing.
         {{68, 0, 1}, [](Connection&, Exchange& exchange) { refuse_consumer_group_heartbeat(exchange); }, kChecksGrants},
     };

@@ -186,6 +186,12 @@ void handle_metadata(Exchange& exchange, MetadataRequest request) {
 }
 
 void handle_describe_cluster(Exchange& exchange, DescribeClusterRequest request) {
+    if (request.endpoint_type != kBrokerEndpoints) {
+        const ErrorCode code = request.endpoint_type == kControllerEndpoints ? ErrorCode::mismatched_endpoint_type
+                                                                             : ErrorCode::unsupported_endpoint_type;
+        return exchange.respond(DescribeClusterResponse{.failure = {code, "a gateway describes only brokers"}});
+    }
+
     const Brokers brokers(exchange.backend.registration, exchange.origin.listener);
     if (auto cluster = describe_cluster(exchange, brokers, request.wants_operations))
         exchange.respond(DescribeClusterResponse{std::move(*cluster)});

@@ -35,6 +35,7 @@ APIS = {
     "CreatePartitions": (37, 2, "[si[I]]i?", "[ses]"),
     "IncrementalAlterConfigs": (44, 1, "[bs[sbs]]?", "[esbs]"),
     "DescribeCluster": (60, 0, "?", "essi[isis]i"),
+    "DescribeCluster v1": (60, 1, "?b", "esbsi[isis]i"),
 }
 NO_LEADING_THROTTLE_TIME = {"Produce", "SaslAuthenticate"}
 # These errors report a missing or changed leader or coordinator, or a timeout.

@@ -69,6 +69,8 @@ class CheckedClient:
         [operation] = [operation for known_method, template, operation in self.operations()
                        if known_method == method and re.fullmatch(re.sub(r"\{\w+\}", "[^/]+", template), path)]
         assert set(urllib.parse.parse_qs(query, True)) <= {parameter["name"] for parameter in operation["parameters"]}
+        assert {name for name in headers or {} if name not in ("Accept", "Host")} <= {
+            parameter["name"] for parameter in operation["parameters"] if parameter["in"] == "header"}, headers
         assert (body is not None) <= ("requestBody" in operation), target
         described = operation["responses"][str(status)]
         if "$ref" in described:
@@ -148,7 +150,8 @@ class OpenApi(unittest.TestCase):
         last_id = re.findall(rb"^id: (.*)$", client.send("GET", stream, None, EVENT_STREAM, None)[1], re.M)[-1]
         client.call("GET", stream, headers={**EVENT_STREAM, "Last-Event-ID": last_id}, status=204)
         client.call("GET", "/v1/records?count=0", status=400)
-        client.call("GET", "/v1/records/1")
+        for query in "", "?format=jsonl", "?format=lines", "?format=packed":
+            client.call("GET", "/v1/records/1" + query)
         client.call("GET", "/v1/records/99", status=416)
         client.call("GET", "/v1/records/1", headers={"Host": "example.org"}, status=421)
 
@@ -260,6 +263,8 @@ class OpenApi(unittest.TestCase):
         client.call("POST", "/v1/records?topic=table&format=jsonl", b'{"key":"k","data":"v"}')
         self.assertEqual(client.call("GET", "/v1/records?topic=table")[0].headers["Raftd-Last-Position"], "2")
         client.call("GET", "/v1/records/1?topic=table")
+        client.call("GET", "/v1/records/1?topic=table&format=jsonl")
+        client.call("POST", "/v1/records?topic=table&record_key=k", b"once", {"Idempotency-Key": "order-1"})
         self.assertEqual(client.call("GET", "/v1/topics/table")[1]["policy"]["tombstone_age_ms"], 3_600_000)
 
     def call_status_routes(self, client):
