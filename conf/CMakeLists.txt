@@ -4,6 +4,7 @@ raftd_add_library(raftd_conf PCH raftd_fmt_pch
         gateway.cpp
         load.cpp
         member_address.cpp
+        origin.cpp
         parse.cpp
         reload.cpp
         settings_table.cpp

@@ -6,6 +6,7 @@
 #include "base/topic.h"
 #include "conf/listeners.h"
 #include "conf/member_address.h"
+#include "conf/origin.h"
 #include "conf/settings_table.h"
 #include "conf/tokens.h"
 #include "conf/toml_reader.h"
@@ -22,10 +23,7 @@ constexpr std::string_view kSigningSecretLabel = "raftgate signing secret: ";
 
 bool is_host_name(std::string_view text) { return !text.empty() && text.find_first_of("/*@ ") == text.npos; }
 
-bool is_origin(std::string_view text) {
-    const size_t scheme = text.find("://");
-    return scheme != text.npos && scheme > 0 && is_host_name(text.substr(scheme + 3));
-}
+bool is_origin(std::string_view text) { return canonical_origin(text).has_value(); }
 
 std::vector<std::string> read_list(const toml::table& root, TableReader& reader, std::string_view key,
                                    bool (*is_valid)(std::string_view), const std::string& example) {
@@ -225,6 +223,7 @@ GatewaySettings parse_gateway_settings(const std::string& text, const std::strin
         TableReader reader(*root, "", report);
         settings.hosts = read_list(*root, reader, "hosts", is_host_name, "log.example.org");
         settings.origins = read_list(*root, reader, "origins", is_origin, "https://app.example.org");
+        for (std::string& origin : settings.origins) origin = canonical_origin(origin).value_or(origin);
         settings.certificate = reader.read_string("certificate", root->contains("key"));
         settings.key = reader.read_string("key", root->contains("certificate"));
         settings.signing_secret_file = reader.read_string("signing_secret_file", false);

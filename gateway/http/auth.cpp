@@ -6,6 +6,7 @@
 #include "base/format.h"
 #include "base/host_name.h"
 #include "base/text.h"
+#include "conf/origin.h"
 #include "conf/units.h"
 
 namespace raftd::gateway {
@@ -36,6 +37,15 @@ std::string_view extract_authority(std::string_view url) {
     return url.substr(0, url.find('/'));
 }
 
+/// Returns true if a page at `origin` has the host and port `authority`, to which a proxy may have added the default
+/// port.
+bool has_authority(std::string_view origin, std::string_view authority) {
+    const size_t scheme = origin.find(kSchemeSeparator);
+    if (scheme == std::string_view::npos) return false;
+    const auto own = conf::canonical_origin(fmt::format("{}://{}", origin.substr(0, scheme), authority));
+    return own && own == conf::canonical_origin(origin);
+}
+
 bool is_allowed_host(const std::string& host, std::span<const std::string> hosts) {
     return std::ranges::any_of(hosts, [&](const std::string& allowed) { return extract_host(allowed) == host; });
 }
@@ -59,24 +69,15 @@ HttpError unauthenticated_error(std::string message) {
 bool is_cross_origin(const io::HttpRequest& request) {
     const std::string_view site = request.header("sec-fetch-site"), origin = request.header("origin");
     if (!site.empty() && site != "same-origin" && site != "none") return true;
-    return !origin.empty() && extract_authority(origin) != request.header("host");
+    return !origin.empty() && !has_authority(origin, request.header("host"));
 }
 
-/// Returns the permission that `caller` needs for the request.
-///
-/// Members authorize the gateway, not its callers. If the members would let the gateway change a cursor with
-/// a hold, the gateway must enforce their rule itself: only an admin may change the cursor, except that the
-/// consumer with the cursor's name may advance it. A cursor can gain a hold at any moment, so the gateway
-/// applies this rule to all cursors. Members that know limited callers or other CAs apply the rule themselves, to the
-/// caller that the request names.
-Permission required_permission(const ParsedRequest& parsed, const Principal& self, const Principal& caller) {
-    const Operation operation = parsed.route->operation;
-    if (operation != Operation::set_cursor && operation != Operation::delete_cursor) return *parsed.route->permission;
-    if (parsed.flag("hold") || parsed.has("hold_max")) return Permission::admin;
-    const bool gateway_can_change = self.hosts.empty() && !caller.permissions.is_limited() &&
-                                    (self.permissions.admin || parsed.path_param == self.name);
-    const bool advances_own_cursor = parsed.flag("advance") && parsed.path_param == caller.name;
-    return gateway_can_change && !advances_own_cursor ? Permission::admin : *parsed.route->permission;
+/// Returns the permission that the request needs. Only the leader knows whether a cursor already has a hold, and it
+/// applies that rule to both the gateway and the caller that the request names.
+Permission required_permission(const ParsedRequest& parsed) {
+    const bool sets_hold =
+        parsed.route->operation == Operation::set_cursor && (parsed.flag("hold") || parsed.has("hold_max"));
+    return sets_hold ? Permission::admin : *parsed.route->permission;
 }
 
 /// Fails with `denied` unless `caller` has the permission `needed` for everything that the request names. An operation
@@ -192,7 +193,7 @@ std::optional<HttpError> authorize(const AuthConfig& auth, const io::HttpRequest
 
     // Both the caller and the gateway need the permission (docs/internals/design.md#authentication).
     const Principal& principal = *parsed.caller;
-    const Permission needed = required_permission(parsed, auth.self, principal);
+    const Permission needed = required_permission(parsed);
     const std::string permission_name(name_of(needed));
     if (const Result<void> allowed = check_caller(parsed, principal, needed); !allowed)
         return HttpError{403, allowed.error()};
@@ -218,7 +219,7 @@ std::string_view strip_authority(std::string_view target) {
 }
 
 bool is_allowed_origin(std::string_view origin, std::span<const std::string> origins) {
-    return std::ranges::any_of(origins, [&](const std::string& allowed) { return to_lower(allowed) == origin; });
+    return std::ranges::find(origins, origin) != origins.end();
 }
 
 std::optional<HttpError> check_host_and_origin(const io::HttpRequest& request, const conf::GatewaySettings& settings) {
@@ -245,11 +246,11 @@ std::optional<HttpError> check_host_and_origin(const io::HttpRequest& request, c
         return HttpError{403, error(Errc::denied, "cross-origin producer queries are not allowed")};
 
     if ((request.method == "GET" && !is_producer_query) || origin.empty()) return std::nullopt;
-    const std::string_view origin_authority = extract_authority(origin);
-    if (!origin_authority.empty() && origin_authority == authority) return std::nullopt;
+    if (has_authority(origin, authority)) return std::nullopt;
     // A reverse proxy can replace the Host header. Only the browser can then tell the proxy's pages from those on
     // another port of its host. The name must still be allowed, because DNS rebinding also yields `same-origin`.
-    if (site == "same-origin" && is_allowed_host(extract_host(origin_authority), settings.hosts)) return std::nullopt;
+    if (site == "same-origin" && is_allowed_host(extract_host(extract_authority(origin)), settings.hosts))
+        return std::nullopt;
     return HttpError{
         403, error(Errc::denied, fmt::format("cross-origin writes from {} are not allowed", origin.substr(0, 200)),
                    "add the origin to `origins` in gateway.toml")};

@@ -67,8 +67,8 @@ $ curl --cacert clients-ca.pem --oauth2-bearer "$TOKEN" https://log.example.org:
   `cursor` grant for a cursor's name. Its lists contain only what it may use. Requests that concern the entire log or
   the cluster fail with status 403, except that any `read` grant allows `GET /v1/retention`.
 - Cross-origin requests must use a token, because browsers present a client certificate on behalf of any web page.
-- Creating, rewinding or deleting a cursor with a hold requires the `admin` permission. If the gateway's certificate has
-  `admin`, changing any cursor requires `admin`, except that a caller may advance a cursor named after that caller.
+- Creating, rewinding or deleting a cursor with a hold requires the `admin` permission. A caller may advance such a
+  cursor if it is named after that caller.
 
 )";
 

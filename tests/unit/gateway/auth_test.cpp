@@ -103,8 +103,7 @@ TEST(Authorization, EachRouteRequiresItsPermission) {
     EXPECT_EQ(seen.size(), routes().size());
 }
 
-// The members see only the gateway's certificate. If the gateway is an admin or has the name of a cursor, it
-// must not extend those privileges to its callers.
+// A gateway that is an admin must neither extend that permission to its callers, nor require it for plain cursors.
 TEST(Authorization, CallersDoNotInheritGatewayCursorPrivileges) {
     const auto status = [](const char* gateway_permissions, const char* method, const std::string& target,
                            const char* name, const char* permissions = "read") {
@@ -112,18 +111,12 @@ TEST(Authorization, CallersDoNotInheritGatewayCursorPrivileges) {
         request.principal = {kClusterId, {}, *parse_permissions(permissions), name};
         return authorization_status(make_auth_config(gateway_permissions), request);
     };
-    EXPECT_EQ(status("admin", "PUT", "/v1/cursors/backup?lsn=1", "bob"), 403);
-    EXPECT_EQ(status("admin", "PUT", "/v1/cursors/backup?lsn=1&advance", "bob"), 403);
-    EXPECT_EQ(status("admin", "PUT", "/v1/cursors/backup?lsn=1&advance", "backup"), 200);
-    EXPECT_EQ(status("admin", "PUT", "/v1/cursors/backup?lsn=1", "backup"), 403);  // could move backward
-    EXPECT_EQ(status("admin", "DELETE", "/v1/cursors/backup", "backup"), 403);
+    EXPECT_EQ(status("admin", "PUT", "/v1/cursors/backup?lsn=1&advance", "bob"), 200);  // the members decide
+    EXPECT_EQ(status("admin", "PUT", "/v1/cursors/backup?lsn=1&hold", "backup"), 403);
     EXPECT_EQ(status("admin", "DELETE", "/v1/cursors/backup", "boss", "admin"), 200);
     EXPECT_EQ(status("admin", "PUT", "/v1/cursors/backup?lsn=1&hold", "boss", "admin"), 200);
     EXPECT_EQ(status("admin", "DELETE", "/v1/topics/t", "bob", "append+read"), 403);
     EXPECT_EQ(status("admin", "DELETE", "/v1/topics/t", "boss", "admin"), 200);
-    EXPECT_EQ(status("read", "PUT", "/v1/cursors/n1?lsn=1&advance", "bob"), 403);  // the gateway is named n1
-    EXPECT_EQ(status("read", "PUT", "/v1/cursors/n1?lsn=1&advance", "n1"), 200);
-    EXPECT_EQ(status("read", "PUT", "/v1/cursors/n2?lsn=1&advance", "bob"), 200);  // the members decide
 }
 
 // A browser presents its certificate for any page, including a cross-origin page. It never sends a token
