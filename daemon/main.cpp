@@ -488,8 +488,10 @@ snapshot::LevelDbFactory make_store_factory(const io::asio::Directory& data_dir)
 }
 
 /// Returns who may connect without a certificate.
-Result<io::asio::AccessRules> load_access(const Arguments& arguments, const conf::NodeSettings& settings) {
-    if (!settings.tls.dir.empty()) return io::asio::AccessRules();
+io::asio::AccessRules load_access(const Arguments& arguments, const conf::NodeSettings& settings, LogSink& log) {
+    if (!settings.tls.dir.empty()) return {};
+    for (const Error& unknown : io::asio::find_unknown_users(settings.listen_users, arguments.config))
+        LogLine(log, LogLevel::warn, "settings_warning")("message", unknown.message)("hint", unknown.hint);
     return io::asio::load_access_rules(settings.listen_users, arguments.config, settings.is_exposed());
 }
 
@@ -523,10 +525,7 @@ int run_member(const Arguments& arguments, const conf::NodeSettings& settings, i
     options.tls = credentials->keys;
     if (options.tls) options.replaced_tls = load_replaced_keys(settings.tls.dir, options.tls->principal().cluster, log);
     options.tls_mismatch_frame = daemon::encode_tls_mismatch(options.tls != nullptr);
-
-    auto access = load_access(arguments, settings);
-    if (!access) return report_failure(log, "start_failed", access.error());
-    options.access = std::move(*access);
+    options.access = load_access(arguments, settings, log);
 
     snapshot::LevelDbFactory store = make_store_factory(**data_dir);  // must outlive the loop's workers
     io::asio::Loop loop(options, log);

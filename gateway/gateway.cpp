@@ -271,7 +271,7 @@ std::optional<HttpError> Gateway::parse_and_authorize(const io::HttpRequest& req
     // Without TLS, there is no credential that a monitoring system could present.
     if (!auth_ && !request.admission.is_granted && path != "/metrics")
         return HttpError{403, error(Errc::denied, Reason::user_denied, "the gateway " + request.admission.refusal,
-                                    "add the user there, and restart the gateway")};
+                                    request.admission.hint)};
 
     if (!http_error) http_error = parse_request(request.method, target, parsed);
     if (!http_error && auth_) http_error = authorize(*auth_, request, parsed, arrived_at);

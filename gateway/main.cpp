@@ -346,9 +346,16 @@ Result<std::vector<std::string>> listen_addresses(const Arguments& arguments, co
 Result<io::asio::AccessRules> load_access(const Arguments& arguments, const conf::GatewaySettings& settings,
                                           const std::vector<std::string>& addresses) {
     if (!arguments.tls_dir.empty()) return io::asio::AccessRules();
-    TRY(rules, io::asio::load_access_rules(arguments.users, arguments.config, settings.is_exposed));
+    io::asio::AccessRules rules = io::asio::load_access_rules(arguments.users, arguments.config, settings.is_exposed);
+    io::asio::admit_owner_of(arguments.data_dir, rules);  // the member's user, who need not own raftd.toml
     TRY_VOID(io::asio::check_enforceable(rules, addresses));
     return rules;
+}
+
+void log_unknown_users(const Arguments& arguments, LogSink& log) {
+    if (!arguments.tls_dir.empty()) return;
+    for (const Error& unknown : io::asio::find_unknown_users(arguments.users, arguments.config))
+        LogLine(log, LogLevel::warn, "settings_warning")("message", unknown.message)("hint", unknown.hint);
 }
 
 /// Lowers the limits on connections to what the limit on open files allows. Otherwise the quotas would let streams take
@@ -595,8 +602,10 @@ int run(const Arguments& arguments, const Directories& directories) {
     io::asio::LoopOptions loop_options;
     loop_options.signals = loop_options.trims_heap = true;
     loop_options.tls = *keys;
+    loop_options.access = *access;
     io::asio::Loop loop(loop_options, log);
     fit_connection_limits(options->settings, log);
+    log_unknown_users(arguments, log);
     io::asio::HttpServer http(loop, http_options(options->settings, *access));
     CertificateReloader certificate(http, options->settings, log);
     if (auto started = certificate.start(requires_auth); !started) return report_fatal(started.error());

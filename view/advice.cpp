@@ -157,13 +157,11 @@ Finding with_restart_hint(Finding finding, std::vector<std::string> members) {
     return finding;
 }
 
-std::string access_denied_hint(Reason reason) {
+std::string access_denied_hint(Reason reason, const std::string& members_hint) {
     if (reason == Reason::certificate_expired || reason == Reason::peer_certificate_expired)
         return "raftctl tls show explains how to renew the members' certificates; a client needs a new certificate "
                "from its CA, which for the cluster's own CA is raftctl tls client NAME --permissions append+read";
-    if (reason == Reason::user_denied)
-        return "run the command as the cluster's owner, or add your user to `users` under [listen] in each member's "
-               "raftd.toml and run raftctl restart";
+    if (reason == Reason::user_denied) return members_hint;
     if (reason == Reason::tls_unsupported)
         return "the members are running without TLS, so omit --credentials; if they received certificates "
                "after they started, run raftctl restart";

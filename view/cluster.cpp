@@ -77,6 +77,7 @@ void apply_response(MembersById& members, const MemberResponse& response) {
             member.reason = response.reason;
             member.is_wrong_cluster = response.is_wrong_cluster;
             member.is_denied = response.is_denied;
+            member.denial_hint = response.denial_hint;
         }
 }
 
@@ -745,6 +746,7 @@ MemberResponse to_member_response(const std::string& endpoint, proto::Reply repl
     result.is_wrong_cluster = reply.code == Errc::conflict;
     result.is_denied = reply.code == Errc::denied;
     result.reason = reply.reason;
+    result.denial_hint = std::move(reply.denial_hint);
     return result;
 }
 

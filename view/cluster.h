@@ -30,6 +30,7 @@ struct MemberResponse {
     bool is_wrong_cluster = false;  // the endpoint belongs to a different cluster
     bool is_denied = false;         // one side rejected the other's certificate
     Reason reason = Reason::none;   // machine-readable form of `failure`
+    std::string denial_hint = {};   // the member's own hint if `reason` is user_denied
     bool has_status() const { return response && response->has_status(); }
 };
 /// Converts the reply of the member at `endpoint`. If the request timed out, the caller adds the timeout to
@@ -62,6 +63,7 @@ struct MemberView {
     bool is_silent = false;            // connected, but the leader has not heard from it for an election timeout
     bool is_wrong_cluster = false;     // the member's address is in use by a different cluster
     bool is_denied = false;            // this client or the member rejected the other's certificate
+    std::string denial_hint = {};      // see MemberResponse::denial_hint
     Reason reason = Reason::none;      // why the member did not respond
     double rtt_ms = 0;
     std::optional<uint64_t> lag_records;  // number of records by which the member trails the leader

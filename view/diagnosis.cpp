@@ -4,6 +4,7 @@
 #include <tuple>
 
 #include "base/format.h"
+#include "base/local_users.h"
 #include "base/os_error.h"
 #include "base/printable.h"
 #include "base/shell_quote.h"
@@ -17,6 +18,19 @@
 
 namespace raftd::view {
 namespace {
+
+/// Returns a finding if another member has found a user whom it refuses at the peer address of `member`.
+std::optional<Finding> find_foreign_listener(const ClusterView& view, const MemberView& member) {
+    for (const MemberView& from : view.members) {
+        if (!from.status) continue;
+        for (const pb::LinkStatus& link : from.status->links())
+            if (link.id() == member.id && link.hint() == kForeignListenerHint)
+                return Finding{"not_connected", member.name,
+                               fmt::format("{} does not connect to {}: {}", from.name, member.name, link.failure()),
+                               link.hint()};
+    }
+    return std::nullopt;
+}
 
 Finding describe_indexing(const MemberView& member) {
     const pb::Status::Indexing& indexing = member.status->indexing();
@@ -164,7 +178,7 @@ private:
             return add({.cause = "denied",
                         .member = "",
                         .message = "the members are running, but access is denied: " + first->failure,
-                        .hint = access_denied_hint(first->reason),
+                        .hint = access_denied_hint(first->reason, first->denial_hint),
                         .blocks_commits = true});
 
         const auto wrong_cluster = std::ranges::find_if(view_.members, &MemberView::is_wrong_cluster);
@@ -303,7 +317,7 @@ private:
 
         for (const MemberView& member : view_.members) {
             if (member.is_denied && would_have_quorum) {
-                finding.hint = access_denied_hint(member.reason);
+                finding.hint = access_denied_hint(member.reason, member.denial_hint);
                 return finding;
             }
             const auto processes = processes_.find(member.name);
@@ -532,6 +546,7 @@ private:
                             "{} --peer HOST:PORT --client HOST:PORT",
                             name)};
 
+        if (std::optional<Finding> foreign = find_foreign_listener(view_, member)) return *std::move(foreign);
         if (member.is_denied)
             return {"denied", name,
                     name +
@@ -540,7 +555,7 @@ private:
                              ? " is running, but this client rejected its certificate: "
                              : " is running, but access is denied: ") +
                         failure,
-                    access_denied_hint(member.reason)};
+                    access_denied_hint(member.reason, member.denial_hint)};
 
         if (member.reason == Reason::name_unresolved && (!process.is_local || process.is_running))
             return {"name_unresolved", name, fmt::format("cannot reach {} at {}: {}", name, member.client, failure),

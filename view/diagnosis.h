@@ -49,7 +49,8 @@ inline constexpr const char* kClusterReplacedCause = "cluster_replaced";
 inline constexpr const char* kWrongClusterHint = "correct the id or the addresses in cluster.toml";
 /// Returns advice for the user after a connection was denied for `reason`: to renew an expired certificate,
 /// to omit --credentials if the members do not use TLS, and otherwise to create a client certificate.
-std::string access_denied_hint(Reason reason);
+/// Only the member knows why it has refused a local user, so the advice is then its own `members_hint`.
+std::string access_denied_hint(Reason reason, const std::string& members_hint);
 
 /// Returns the problems found in `view`, starting with those that block commits. `processes` describes the
 /// members on this machine and is keyed by member name. If `lsn` is not 0 and any member responded, also adds

@@ -31,8 +31,9 @@ std::string connect_error_hint(const LocatedCluster& cluster, const Error& failu
     if (code == Errc::conflict)
         return "check that the id in cluster.toml matches the ID of the cluster at these addresses";
     if (code == Errc::denied)
-        return cluster.tls_dir.empty() || failure.reason == Reason::tls_unsupported ? access_denied_hint(failure.reason)
-                                                                                    : "raftctl tls show";
+        return cluster.tls_dir.empty() || failure.reason == Reason::tls_unsupported
+                   ? access_denied_hint(failure.reason, failure.hint)
+                   : "raftctl tls show";
 
     if (code != Errc::unreachable) return {};
     if (const std::string step = next_step_hint({}, cluster); !step.empty())

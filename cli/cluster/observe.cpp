@@ -305,8 +305,10 @@ std::string find_replacement_hint(const ClusterView& view, const LocatedCluster&
 NextStep choose_next_step(const ClusterView& view, const LocatedCluster& cluster) {
     // Problems that starting a member cannot solve come first.
     if (std::string hint = find_replacement_hint(view, cluster); !hint.empty()) return {std::move(hint)};
-    if (cluster_error_code(view) == Errc::denied)
-        return {access_denied_hint(std::ranges::find_if(view.members, &MemberView::is_denied)->reason)};
+    if (cluster_error_code(view) == Errc::denied) {
+        const auto denied = std::ranges::find_if(view.members, &MemberView::is_denied);
+        return {access_denied_hint(denied->reason, denied->denial_hint)};
+    }
     if (cluster_error_code(view) == Errc::conflict) return {kWrongClusterHint};
     if (!view.diverged_members.empty()) return {kOtherHistoryHint};
     if (std::string hint = find_quorum_lost_hint(view); !hint.empty()) return {std::move(hint)};

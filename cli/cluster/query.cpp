@@ -87,8 +87,8 @@ MemberResponse record_reply(const std::string& endpoint, client::Reply reply, Du
     record_endpoint_result(endpoint, result.response ? "ok" : result.failure);
     if (result.response) remember_denial(*result.response);
     if (result.is_denied)
-        last_denial =
-            error(Errc::denied, result.reason, endpoint + " " + result.failure, access_denied_hint(result.reason));
+        last_denial = error(Errc::denied, result.reason, endpoint + " " + result.failure,
+                            access_denied_hint(result.reason, result.denial_hint));
     return result;
 }
 

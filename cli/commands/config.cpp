@@ -135,10 +135,9 @@ Result<std::vector<conf::Problem>> find_config_problems(const std::string& path,
     conf::NodeSettings settings = conf::parse_node_settings(text, path, problems);
     if (!problems.empty()) return problems;
     for (const std::string& warning : conf::find_warnings(settings)) warnings.push_back({path, warning, ""});
-    // A member with TLS disregards the users, and any other refuses to start with an unknown one.
-    const auto access = io::asio::load_access_rules(settings.listen_users, path, false);
-    if (!access && settings.tls.dir.empty())
-        problems.push_back({path, "listen.users: " + access.error().message, access.error().hint});
+    if (settings.tls.dir.empty())  // a member with TLS disregards the users
+        for (const Error& unknown : io::asio::find_unknown_users(settings.listen_users, path))
+            problems.push_back({path, "listen.users: " + unknown.message, unknown.hint});
 
     std::string cluster_file = conf::resolve_relative_to_file(path, settings.cluster);
     auto spec = conf::load_complete_cluster_spec(cluster_file);

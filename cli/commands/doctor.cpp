@@ -279,6 +279,8 @@ void examine_member(const LocatedCluster& cluster, const LocalMember& member, Do
             {Verdict::bad, member.spec.name, "the data directory is missing or incomplete: " + member.data_dir});
     if (const auto checked = check_data_owner(cluster, member); !checked)
         findings.push_back({Verdict::bad, member.spec.name, checked.error().message + "; " + checked.error().hint});
+    for (const Error& unknown : find_unknown_users(member))
+        findings.push_back({Verdict::warning, member.spec.name, unknown.message + "; " + unknown.hint});
 
     examine_ports(member, *settings, findings);
     examine_disk(member, *settings, findings);

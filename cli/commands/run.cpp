@@ -207,9 +207,9 @@ Result<bool> bootstrap_volume(Supervisor& supervisor, const Volume& volume) {
     options.tls = std::move(keys);
     if (options.tls == nullptr) {
         const conf::NodeSettings& node = settings.node;
-        TRY(access, io::asio::load_access_rules(node.listen_users, volume.member().config_file(), node.is_exposed()));
-        TRY_VOID(io::asio::check_enforceable(access, {conf::listen_addresses(node, settings.self).front()}));
-        options.access = std::move(access);
+        options.access =
+            io::asio::load_access_rules(node.listen_users, volume.member().config_file(), node.is_exposed());
+        TRY_VOID(io::asio::check_enforceable(options.access, {conf::listen_addresses(node, settings.self).front()}));
     }
 
     io::asio::Loop loop(options, supervisor);

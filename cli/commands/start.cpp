@@ -71,6 +71,11 @@ Result<PreparedStart> prepare_start(const Context& context, const LocatedCluster
         print_warning(context, problem.message);
         print_hint(context, problem.hint);
     }
+    for (const LocalMember& member : plan.stopped)
+        for (const Error& unknown : find_unknown_users(member)) {
+            print_warning(context, member.spec.name + ": " + unknown.message);
+            print_hint(context, unknown.hint);
+        }
     return PreparedStart{std::move(survey), std::move(plan), std::move(daemon)};
 }
 

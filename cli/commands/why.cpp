@@ -169,6 +169,8 @@ Result<Report> run_why(const Context& context, const WhyOptions& options) {
     const ClusterView view = observe_with_gateways(cluster, std::min(context.timeout, kWhyQueryTimeout));
     if (is_interrupted()) return interrupted_error();
     TRY_VOID(check_status_allowed());
+    // Endpoints that deny access do not appear in the view, so the diagnosis would report a stopped cluster.
+    if (Error denial = denial_or({}); view.members.empty() && denial.code == Errc::denied) return denial;
 
     std::vector<Finding> findings = diagnose(view, collect_local_state(cluster, view), options.lsn);
     // If a recovery has replaced the cluster, its addresses do not matter anymore.

@@ -164,8 +164,6 @@ Result<std::string> check_ready_to_start(const std::vector<LocalMember>& members
         TRY_VOID(check_data_dir(member, settings, cluster_id, !running.empty()));
         TRY_VOID(check_no_copy_running(member, settings));
         TRY_VOID(check_member_certificates(member, settings, used.peer, !running.empty()));
-        if (settings.tls.dir.empty())
-            TRY_VOID(io::asio::load_access_rules(settings.listen_users, member.config_file(), settings.is_exposed()));
 
         const std::string &peer = settings.listen_peer, &client = settings.listen_client;
         for (const ListenAddress& listener :
@@ -179,6 +177,12 @@ Result<std::string> check_ready_to_start(const std::vector<LocalMember>& members
 
     if (wait == AddressWait::none) TRY_VOID(check_distinct(listeners));  // otherwise, their lookups may block
     return daemon;
+}
+
+std::vector<Error> find_unknown_users(const LocalMember& member) {
+    const auto settings = conf::load_node_settings(member.config_file());
+    if (!settings || !settings->tls.dir.empty()) return {};
+    return io::asio::find_unknown_users(settings->listen_users, member.config_file());
 }
 
 }  // namespace raftd::cli

@@ -17,5 +17,7 @@ enum class AddressWait : uint8_t { none, unresolved, unresolved_or_not_local };
 /// path of the raftd executable, or the first problem found.
 Result<std::string> check_ready_to_start(const std::vector<LocalMember>& members,
                                          const std::vector<pid_t>& running = {}, AddressWait wait = AddressWait::none);
+/// Describes the names in the member's `users` that it would skip, because this machine has no such user.
+std::vector<Error> find_unknown_users(const LocalMember& member);
 
 }  // namespace raftd::cli

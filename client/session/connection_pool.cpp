@@ -354,6 +354,7 @@ void ConnectionPool::on_hello_reject(Link& link, Instant now, ByteView payload) 
         case pb::HelloReject::USER_DENIED:
             mark_rejected(link, Errc::denied, reject.message());
             link.reason = Reason::user_denied;
+            link.denial_hint = reject.hint();
             return;
         case pb::HelloReject::VERSION:
             return mark_rejected(link, Errc::too_new, "refused the handshake: the client " + reject.message());
@@ -576,7 +577,8 @@ Error ConnectionPool::make_connect_error(Errc code) const {
     if (pin_->disagreement) return *pin_->disagreement;
     for (const Reason reason : {Reason::name_unresolved, Reason::certificate_expired, Reason::peer_certificate_expired,
                                 Reason::tls_unsupported, Reason::user_denied})
-        if (std::ranges::find(links_, reason, &Link::reason) != links_.end()) return error(code, reason, summary());
+        if (const auto link = std::ranges::find(links_, reason, &Link::reason); link != links_.end())
+            return error(code, reason, summary(), reason == Reason::user_denied ? link->denial_hint : "");
 
     const Reason first = links_.empty() ? Reason::none : links_.front().reason;
     const bool is_common = std::ranges::all_of(links_, [&](const Link& link) { return link.reason == first; });

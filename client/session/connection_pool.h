@@ -87,6 +87,7 @@ public:
         Errc error = Errc::unreachable;
         Reason reason = Reason::none;  // why the last attempt failed
         std::string last_attempt;      // result of the last attempt, as text
+        std::string denial_hint = {};  // the member's own hint if `reason` is user_denied
         /// While the endpoints are being compared, the cluster in the response to the handshake, and that response.
         std::optional<ClusterId> reported_cluster;
         std::string held_accept;

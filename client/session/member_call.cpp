@@ -49,6 +49,7 @@ Reply MemberCall::take_reply() {
     reply.reason = reply.timed_out ? Reason::response_timeout : link().reason;
     reply.failure = link().state == ConnectionPool::State::dialing ? "no connection" : "no response";
     if (has_ended()) reply.failure = link().last_attempt;
+    if (reply.reason == Reason::user_denied) reply.denial_hint = link().denial_hint;
     return reply;
 }
 

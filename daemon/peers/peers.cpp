@@ -5,6 +5,7 @@
 
 #include "base/check.h"
 #include "base/format.h"
+#include "base/local_users.h"
 #include "base/transfer.h"
 #include "base/uuid.h"
 #include "conf/units.h"
@@ -22,6 +23,7 @@ constexpr Backoff::Limits kRejectedBackoff{kDialBackoff.max, kDialBackoff.max};
 constexpr Backoff::Limits kFallbackDialBackoff{seconds(1), seconds(1)};
 
 Peers::Failure failure_of(const io::Closed& closed) {
+    if (closed.cause == Reason::user_denied) return {closed.text(), std::string(kForeignListenerHint)};
     const bool untrusted = closed.close_reason == io::CloseReason::peer_untrusted;
     return {closed.text(), untrusted ? "check the clocks, and the certificates with raftctl tls show" : ""};
 }

@@ -14,6 +14,7 @@ struct Admission {
     bool is_granted = false;
     /// Explains to a refused caller which setting would admit it. The text follows the server's name or address.
     std::string refusal = {};
+    std::string hint = {};  // what a refused caller can do, which depends on the reason
 
     Permissions permissions() const { return is_granted ? Permissions::all() : Permissions(); }
 };

@@ -22,7 +22,8 @@ struct Reply {
     bool timed_out = false;        // true if the failure was a timeout
     NodeId member{};               // the member's ID; like `cluster_name`, from the handshake
     std::string cluster_name;
-    Duration rtt{};  // round-trip time of the request, excluding the handshake
+    Duration rtt{};                // round-trip time of the request, excluding the handshake
+    std::string denial_hint = {};  // the member's own hint if `reason` is user_denied
 };
 
 }  // namespace raftd::proto

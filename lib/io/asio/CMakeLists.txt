@@ -30,6 +30,7 @@ raftd_add_library(raftd_asio
         server_connection.cpp
         server_limits.cpp
         socket_owners.cpp
+        socket_table.cpp
         sockets.cpp
         stream_server.cpp
         stream_socket.cpp

@@ -36,29 +36,48 @@ bool names_loopback(const std::string& text) {
     return canonical_host(address.host) == "localhost" || std::ranges::any_of(numeric_addresses(address), is_loopback);
 }
 
+std::string name_users_setting(const std::string& settings_file) {
+    return settings_file.empty() ? "the gateway's --users" : AccessRules().setting;
+}
+
 }  // namespace
 
-Result<AccessRules> load_access_rules(const std::vector<std::string>& users, const std::string& settings_file,
-                                      bool is_exposed) {
-    AccessRules rules{.is_exposed = is_exposed};
-    if (settings_file.empty()) rules.setting = "the gateway's --users";
+AccessRules load_access_rules(const std::vector<std::string>& users, const std::string& settings_file,
+                              bool is_exposed) {
+    AccessRules rules{.is_exposed = is_exposed,
+                      .checks_callees = !settings_file.empty(),
+                      .setting = name_users_setting(settings_file)};
+    if (settings_file.empty()) rules.restart = "restart the gateway";
 
     for (const std::string& name : users) {
         if (name == "*")
             rules.admits_all_users = true;
         else if (const std::optional<uid_t> id = find_user_id(name))
             rules.users.push_back(*id);
-        else
-            return error(Errc::bad_input, "this machine has no user `" + name + "`", "correct " + rules.setting);
     }
 
     // Whoever owns the settings could add any user to them.
-    if (struct stat status{}; ::stat(settings_file.c_str(), &status) == 0) rules.users.push_back(status.st_uid);
+    admit_owner_of(settings_file, rules);
 
     // The package's gateways must reach every member, including one that raftctl has started outside of its unit.
-    if (find_user_id(kPackageMemberUser) == ::geteuid())
-        if (const std::optional<uid_t> gateway = find_user_id(kPackageGatewayUser)) rules.users.push_back(*gateway);
+    const std::optional<uid_t> member = find_user_id(kPackageMemberUser), gateway = find_user_id(kPackageGatewayUser);
+    if (gateway && member == ::geteuid()) rules.users.push_back(*gateway);
+    if (member && gateway == ::geteuid() && rules.checks_callees) rules.users.push_back(*member);
     return rules;
+}
+
+std::vector<Error> find_unknown_users(const std::vector<std::string>& users, const std::string& settings_file) {
+    std::vector<Error> problems;
+    for (const std::string& name : users)
+        if (name != "*" && !find_user_id(name))
+            problems.push_back(error(Errc::bad_input,
+                                     "this machine has no user `" + name + "`, so that name admits nobody",
+                                     "correct or remove the name in " + name_users_setting(settings_file)));
+    return problems;
+}
+
+void admit_owner_of(const std::string& path, AccessRules& rules) {
+    if (struct stat status{}; ::stat(path.c_str(), &status) == 0) rules.users.push_back(status.st_uid);
 }
 
 Result<void> check_enforceable(const AccessRules& rules, const std::vector<std::string>& addresses) {

@@ -98,6 +98,7 @@ private:
     bool begin_attempt(Connection& conn, int socket);
     void on_attempt_done(Connection& conn, int socket);
     void start_session(Connection& conn);
+    bool check_callee(Connection& conn);
     void mark_open(Connection& conn);
     int add_listener(ConnClass kind, int socket, std::string address);
     void accept_connections(Listener& listener);
@@ -109,7 +110,7 @@ private:
     void drop_unidentified(Connection& conn);
     bool should_throttle_accept(const Listener& listener);
     void adopt(Caller caller, const Listener& listener);
-    void disconnect(Connection& conn, CloseReason reason, const std::string& detail = {});
+    void disconnect(Connection& conn, CloseReason reason, const std::string& detail = {}, Reason cause = Reason::none);
     void on_drained(Connection& conn);
     void destroy(Connection& conn);
     void set_timer(Connection& conn, Duration after);
@@ -168,7 +169,7 @@ private:
     std::vector<std::byte> ciphertext_;  // receive buffer for TLS
     std::map<TlsSession::Failure, RefusalLog> refusal_logs_;
     RefusalLog refused_users_;
-    std::optional<AccessCheck> access_;  // created with the first listener
+    std::optional<AccessCheck> access_;  // created when first needed
     BlockPool pool_;
     Shares large_frames_, partial_frames_, responses_;  // must outlive the connections
     uint64_t last_id_ = 0;

@@ -16,7 +16,7 @@
 namespace raftd::io::asio {
 namespace {
 
-constexpr int kAcceptBatchMax = 32;
+constexpr uint32_t kAcceptBatchMax = 32;
 constexpr int kRefusalBatchMax = 8;
 constexpr Backoff::Limits kPauseAtLimit{milliseconds(50), milliseconds(50)};
 constexpr Backoff::Limits kPauseAfterError{milliseconds(50), seconds(1)};
@@ -202,6 +202,7 @@ void RealNetwork::start_session(Connection& conn) {
 
     // Unix sockets are protected by file permissions instead of TLS.
     if (tls_ != nullptr && remote_address(socket).storage.ss_family != AF_UNIX) return start_handshake(conn);
+    if (!conn.accepted && !check_callee(conn)) return;
     if (!conn.accepted || conn.admission.is_granted) {
         mark_open(conn);
         return wait_readable(conn);
@@ -215,6 +216,30 @@ void RealNetwork::start_session(Connection& conn) {
     conn.state = Connection::State::draining;
     set_timer(conn, options_.linger);
     schedule_flush(conn);
+}
+
+/// Ends the outgoing connection `conn` and returns false if it has reached a user whom this process would not serve.
+/// Nothing has been sent or received yet.
+bool RealNetwork::check_callee(Connection& conn) {
+    // A process that anyone may call as a member has nothing to withhold from a listener.
+    const auto restricts_members = [](const auto& listener) {
+        return is_peer(listener->kind) && is_loopback(local_address(listener->socket.native_handle()));
+    };
+    if (!options_.access.checks_callees) return true;
+    if (options_.access.is_exposed && std::ranges::none_of(listeners_, restricts_members)) return true;
+
+    if (!access_) access_.emplace(options_.access);
+    const Admission callee = access_->admit_callee(conn.socket.native_handle());
+    if (callee.is_granted) return true;
+
+    if (callee.refusal.empty()) {
+        disconnect(conn, CloseReason::remote);
+        return false;
+    }
+    // To a gateway's session, the member is down. For that session, user_denied would mean that it was refused itself.
+    refused_users_.add(log_, now(), {"listener_refused", conn.address, callee.refusal});
+    disconnect(conn, CloseReason::refused, callee.refusal, is_peer(conn.kind) ? Reason::user_denied : Reason::none);
+    return false;
 }
 
 void RealNetwork::mark_open(Connection& conn) {
@@ -362,7 +387,7 @@ bool RealNetwork::should_throttle_accept(const Listener& listener) {
 /// immediately would spin and giving up would stop accepting permanently.
 void RealNetwork::accept_connections(Listener& listener) {
     int refused = 0;
-    for (int i = 0; i < kAcceptBatchMax; ++i) {
+    for (uint32_t spent = 0; spent < kAcceptBatchMax;) {
         if (should_throttle_accept(listener)) {
             pause_accepting(listener, kPauseAtLimit, "too many clients have not completed the handshake");
             return;
@@ -375,6 +400,7 @@ void RealNetwork::accept_connections(Listener& listener) {
             return;
         }
 
+        spent += caller->cost;
         if (has_capacity(listener.kind) || evict_connection(listener.kind)) {
             adopt(std::move(*caller), listener);
             continue;
@@ -443,7 +469,7 @@ void RealNetwork::set_timer(Connection& conn, Duration after) {
 }
 
 /// Closes the socket and queues one Closed event for a later turn. The ID stays valid until then.
-void RealNetwork::disconnect(Connection& conn, CloseReason reason, const std::string& detail) {
+void RealNetwork::disconnect(Connection& conn, CloseReason reason, const std::string& detail, Reason cause) {
     if (conn.state == Connection::State::disconnected || conn.state == Connection::State::destroyed) return;
 
     conn.state = Connection::State::disconnected;
@@ -453,11 +479,11 @@ void RealNetwork::disconnect(Connection& conn, CloseReason reason, const std::st
     update_queued_total(conn);
     release_quota(conn);
 
+    if (cause == Reason::none && !detail.empty()) cause = reason_of_errno(conn.connect_error);
     if (conn.tls != nullptr)
         notices_.push_back(Closed{conn.id, reason, conn.tls->failure_message(), conn.tls->expiry_reason()});
     else
-        notices_.push_back(
-            Closed{conn.id, reason, detail, detail.empty() ? Reason::none : reason_of_errno(conn.connect_error)});
+        notices_.push_back(Closed{conn.id, reason, detail, cause});
 }
 
 void RealNetwork::close(ConnId id) {

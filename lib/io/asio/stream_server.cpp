@@ -302,6 +302,7 @@ void StreamServer::accept(const std::shared_ptr<Acceptor>& acceptor) {
             break;
         }
 
+        accepts_this_turn_ += caller->cost - 1;
         if (connections_.size() >= options_.connections_max && !evict_connection()) {
             ::close(caller->socket);
             on_drop_({"connection_limit", peer_name(caller->address)});

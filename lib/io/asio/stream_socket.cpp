@@ -40,7 +40,14 @@ std::optional<Caller> StreamSocket::accept(AccessCheck& access, bool uses_tls) {
     auto* address = reinterpret_cast<sockaddr*>(&remote.storage);
     const int socket = ::accept4(native_handle(), address, &remote.bytes, SOCK_NONBLOCK | SOCK_CLOEXEC);
     failed_reads_ = socket < 0 ? failed_reads_ + 1 : 0;
-    if (socket >= 0) return Caller{socket, remote, access.admit(native_handle(), socket, remote, uses_tls)};
+    if (socket >= 0) {
+        const uint64_t lookups_before = access.slow_lookups();
+        queue_.listener = native_handle();
+        Admission admission = access.admit(queue_, socket, remote, uses_tls);
+        return Caller{socket, remote, std::move(admission),
+                      access.slow_lookups() == lookups_before ? 1 : kSlowLookupCost};
+    }
+    queue_.listed = 0;  // a failed call may have removed a connection from the queue
 
     // These errors concern only one call or one connection, so the next connection can be accepted.
     const bool is_temporary = errno == EINTR || errno == ECONNABORTED || errno == EPROTO;

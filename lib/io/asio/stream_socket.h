@@ -24,6 +24,7 @@ struct Caller {
     int socket = -1;  // non-blocking; the receiver must close it
     SocketAddress address;
     Admission admission;
+    uint32_t cost = 1;  // how many ordinary accepts this one counts as, in a limit for one turn
 };
 
 /// A non-blocking socket. A call that may succeed later fails with EAGAIN, and must be repeated only after wait().
@@ -71,8 +72,10 @@ private:
     static constexpr uint32_t kFailuresMax = 4;  // a healthy socket fails once or twice before it is waited for
     static constexpr std::chrono::milliseconds kPause{10};
     static constexpr uint64_t kBacklogBytesMin = 16u << 10;
+    static constexpr uint32_t kSlowLookupCost = 32;  // allows one or two such lookups in a turn
 
     uint32_t failed_reads_ = 0, failed_writes_ = 0;  // in a row; accepts count as reads
+    AcceptQueue queue_;                              // of a listener
     SendBufferLimit* limit_ = nullptr;
     bool is_send_buffer_empty_ = true;  // as last measured, and nothing was sent since
     bool is_abortive_ = false;

@@ -2,13 +2,10 @@
 delete the log, and if it were too strict, the owner or the gateways would be locked out."""
 
 import contextlib
-import ctypes
-import errno
 import http.client
 import json
 import os
 import pathlib
-import platform
 import pwd
 import re
 import signal
@@ -22,6 +19,7 @@ from tests.e2e.cli import run_test
 from tests.harness import kafka_wire, wire
 from tests.harness.cluster import BASE_PORT, ENVIRONMENT, TIMEOUT, Cluster, main, raftctl, suspend, until
 from tests.harness.kafka import KafkaCluster, requires_kcat
+from tests.harness.no_netlink import forbid_netlink
 from tests.harness.tiers import long_tier
 
 STRANGER, FRIEND, OWNER, NOBODY = 54301, 54302, 54303, 65534
@@ -86,19 +84,6 @@ def reset(connection):
 def give(cluster, user):
     for path in (cluster.work, *cluster.work.rglob("*")):
         os.chown(path, user, user)
-
-
-def forbid_netlink():
-    """Has the effect of a systemd unit whose RestrictAddressFamilies lacks AF_NETLINK."""
-    load, jump_if_equal, give_back = 0x20, 0x15, 0x06
-    socket_call = {"x86_64": 41, "aarch64": 198}[platform.machine()]
-    steps = [(load, 0, 0, 0), (jump_if_equal, 0, 3, socket_call), (load, 0, 0, 16),
-             (jump_if_equal, 0, 1, socket.AF_NETLINK), (give_back, 0, 0, 0x50000 | errno.EAFNOSUPPORT),
-             (give_back, 0, 0, 0x7FFF0000)]
-    program = ctypes.create_string_buffer(b"".join(struct.pack("HBBI", *step) for step in steps))
-    set_seccomp, filter_mode = 22, 2
-    assert ctypes.CDLL(None).prctl(set_seccomp, filter_mode, struct.pack("HP", len(steps), ctypes.addressof(program)),
-                                   0, 0) == 0
 
 
 @requires_root
@@ -206,11 +191,6 @@ class Ports(LocalUsersTest):
                 cluster.configure("n1", "listen", users=users)
                 done = cluster.run("config", "check", check=2)
                 self.assertIn("listen.users", done.stdout + done.stderr)
-            cluster.configure("n1", "listen", users=["no-such-user"])
-            done = cluster.run("config", "check", check=2)
-            self.assertIn("no user `no-such-user`", done.stdout + done.stderr)
-            self.assertIn("no user `no-such-user`", cluster.run("restart", check=2).stderr)
-            self.assertTrue(cluster.alive("n1"))
 
     @long_tier
     def test_the_exposure_opens_only_other_addresses_than_loopback(self):
@@ -320,9 +300,11 @@ class Sandboxes(LocalUsersTest):
 
     def test_exits_if_it_cannot_identify_users(self):
         as_overflow_user = ["unshare", f"--map-user={NOBODY}", f"--map-group={NOBODY}"]
+        without_table = ["unshare", "--mount", "sh", "-c", 'mount -t tmpfs none /proc/$$/net && exec "$@"', "sh"]
         with Cluster(1, start=False) as cluster:
             for program in "raftd", "raftgate":
-                for prefix, restrict, cause in ([], forbid_netlink, "AF_NETLINK"), (as_overflow_user, None, "unmapped"):
+                for prefix, restrict, cause in ((without_table, forbid_netlink, "AF_NETLINK"),
+                                                (as_overflow_user, None, "unmapped")):
                     done = subprocess.run([*prefix, program, "--config", cluster.dir / "n1/raftd.toml"], text=True,
                                           env=ENVIRONMENT, preexec_fn=restrict, capture_output=True, timeout=TIMEOUT,
                                           check=False)

@@ -12,5 +12,6 @@ raftd_add_unit_tests(io ci
         process_test.cpp
         remover_test.cpp
         server_limits_test.cpp
+        socket_table_test.cpp
         tls_test.cpp
     LINK raftd_asio OpenSSL::SSL)
