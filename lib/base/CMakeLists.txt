@@ -16,6 +16,7 @@ raftd_add_library(raftd_base PCH raftd_std_pch
         recent_writers.cpp
         record_metadata.cpp
         shares.cpp
+        shell_quote.cpp
         text.cpp
         topic.cpp
         uuid.cpp

@@ -5,6 +5,8 @@
 #include <cstdio>
 #include <cstdlib>
 
+#include "base/shell_quote.h"
+
 namespace raftd {
 namespace {
 CheckHook check_hook = nullptr;
@@ -45,9 +47,16 @@ void check_failed(const char* file, int line, const char* expression, const Prin
 std::string substitute_member_name(std::string hint, std::string_view member_name) {
     // lint: allow message-text. NAME is a placeholder.
     constexpr std::string_view kName = "NAME";
-    for (size_t at = hint.find(kName); at != std::string::npos; at = hint.find(kName, at + member_name.size()))
-        hint.replace(at, kName.size(), member_name);
-    return hint;
+    std::string result;
+    size_t copied = 0;
+    for (const std::string_view word : split_hint(hint)) {
+        // Punctuation may follow the placeholder, and so may the rest of a relative path.
+        if (word.substr(0, word.find_first_of("/,;.:)")) != kName) continue;
+        const auto at = static_cast<size_t>(word.data() - hint.data());
+        result.append(hint, copied, at - copied).append(member_name);
+        copied = at + kName.size();
+    }
+    return result.append(hint, copied);
 }
 
 std::string to_string(const Printable& value) {
