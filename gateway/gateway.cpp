@@ -266,14 +266,15 @@ std::optional<HttpError> Gateway::parse_and_authorize(const io::HttpRequest& req
     // Every request needs an allowed host or a credential, except for health checks, which load balancers send with an
     // arbitrary Host header or with none.
     const std::string_view target = strip_authority(request.target), path = target.substr(0, target.find('?'));
-    if (path == "/healthz" || path == "/readyz") return parse_request(request.method, target, parsed);
+    if (path == "/healthz" || path == "/readyz")
+        return parse_request(request.method, target, context_.clock.wall(), parsed);
 
     // Without TLS, there is no credential that a monitoring system could present.
     if (!auth_ && !request.admission.is_granted && path != "/metrics")
         return HttpError{403, error(Errc::denied, Reason::user_denied, "the gateway " + request.admission.refusal,
                                     request.admission.hint)};
 
-    if (!http_error) http_error = parse_request(request.method, target, parsed);
+    if (!http_error) http_error = parse_request(request.method, target, context_.clock.wall(), parsed);
     if (!http_error && auth_) http_error = authorize(*auth_, request, parsed, arrived_at);
     if (!http_error) http_error = check_headers(request, parsed);
     return http_error;

@@ -25,6 +25,7 @@ raftd_add_library(raftd_view PCH raftd_proto_pch
         timeline/page.cpp
         top.cpp
         writers.cpp
+        written_time.cpp
     LINK raftd_proto raftd_conf fmt::fmt)
 target_link_libraries(raftd_view PRIVATE Boost::headers)
 target_compile_options(raftd_view PRIVATE ${RAFTD_COLD_OPTIONS})

@@ -11,7 +11,10 @@
 #include <string>
 
 #include "base/format.h"
+#include "base/shell_quote.h"
+#include "base/text.h"
 #include "conf/units.h"
+#include "view/written_time.h"
 
 namespace raftd::view {
 namespace {
@@ -24,84 +27,43 @@ bool is_all_digits(std::string_view text) {
     return !text.empty() && text.find_first_not_of("0123456789") == std::string_view::npos;
 }
 
-/// Consumes the components of a timestamp from the front of a string.
-class TimeScanner {
-public:
-    explicit TimeScanner(std::string_view text) : remaining_(text) {}
+constexpr int64_t kDayMs = 86'400'000;
 
-    std::optional<int> consume_number(size_t digits, int low, int high) {
-        if (remaining_.size() < digits || !is_all_digits(remaining_.substr(0, digits))) return std::nullopt;
-        int value = std::stoi(std::string(remaining_.substr(0, digits)));
-        if (value < low || value > high) return std::nullopt;
-        remaining_.remove_prefix(digits);
-        return value;
-    }
-    bool consume_any_of(std::string_view characters) {
-        if (remaining_.empty() || characters.find(remaining_[0]) == std::string_view::npos) return false;
-        remaining_.remove_prefix(1);
-        return true;
-    }
-    /// Consumes a fraction such as `.5` or `,250` and returns it truncated to milliseconds. Returns 0 if
-    /// there is no fraction, and std::nullopt if the fraction is malformed.
-    std::optional<int> consume_fraction() {
-        if (!consume_any_of(".,")) return 0;
-        size_t digits = std::min(remaining_.find_first_not_of("0123456789"), remaining_.size());
-        if (digits == 0) return std::nullopt;
-        std::string text(remaining_.substr(0, std::min<size_t>(digits, 3)));
-        text.resize(3, '0');
-        remaining_.remove_prefix(digits);
-        return std::stoi(text);
-    }
-    /// Consumes a zone such as `Z`, `+01:00` or `-0530` and returns its offset in seconds east of UTC.
-    std::optional<int> consume_zone() {
-        if (consume_any_of("Zz")) return 0;
-        int sign = 0;
-        if (consume_any_of("+"))
-            sign = 1;
-        else if (consume_any_of("-"))
-            sign = -1;
-
-        auto hours = consume_number(2, 0, 23);
-        consume_any_of(":");
-        auto minutes = consume_number(2, 0, 59);
-        if (sign == 0 || !hours || !minutes) return std::nullopt;
-        return sign * (*hours * 3600 + *minutes * 60);
-    }
-    bool is_at_end() const { return remaining_.empty(); }
-    std::string_view remaining() const { return remaining_; }
-
-private:
-    std::string_view remaining_;
+struct ParsedTime {
+    int64_t ms = 0;              // milliseconds since the Unix epoch
+    bool is_local_time = false;  // the meaning of the text depends on the local time zone
 };
 
-Result<int64_t> parse_epoch(std::string_view text) {
-    std::string_view seconds = text.substr(0, text.find_first_of(".,"));
-    if (seconds.size() > 11)
-        return invalid_time_error(
-            fmt::format("\"{}\" is too far in the future: expected seconds since 1970, not milliseconds", text));
-    // These are the lengths of YYMMDD and YYYYMMDD. As seconds, they would mean the years 1970 to 1973.
-    if (seconds.size() >= 6 && seconds.size() <= 8)
-        return invalid_time_error(
-            fmt::format("\"{}\" could be a date or seconds since 1970; write a date as 2026-11-20", text));
+/// Parses seconds since the Unix epoch, or milliseconds if there are 13 digits. Refuses what could be a date without
+/// separators, because a cursor that is set to a wrong time skips records, and a trim deletes them.
+Result<ParsedTime> parse_epoch(std::string_view text, int64_t now_ms) {
+    const std::string_view digits = text.substr(0, text.find_first_of(".,"));
+    const std::optional<int> fraction_ms = parse_fraction_ms(text.substr(digits.size()));
+    if (!fraction_ms) return invalid_time_error(fmt::format("\"{}\" is not a valid number of seconds", text));
 
-    TimeScanner scanner(text.substr(seconds.size()));
-    auto ms = scanner.consume_fraction();
-    if (!ms || !scanner.is_at_end())
-        return invalid_time_error(fmt::format("\"{}\" is not a valid number of seconds", text));
-    return std::stoll(std::string(seconds)) * 1000 + *ms;
+    constexpr const char* kDateHint = "write a date with separators, as in @2026-11-20 or @2026-11-20T10:00";
+    // These are the lengths of YYYY, YYMMDD and YYYYMMDD. As seconds, they would mean the years 1970 to 1973.
+    if (digits.size() == 4 || (digits.size() >= 6 && digits.size() <= 8))
+        return error(Errc::bad_input, fmt::format("\"{}\" could be a date or seconds since 1970", text), kDateHint);
+
+    // A date with a time of day has an even number of digits, and lies years ahead if it is read as seconds.
+    constexpr size_t kMillisecondDigits = 13;
+    if (digits.size() <= kMillisecondDigits) {
+        const int64_t number = std::stoll(std::string(digits));
+        const int64_t ms = digits.size() == kMillisecondDigits ? number : number * 1000 + *fraction_ms;
+        if (ms <= now_ms + 366 * kDayMs) return ParsedTime{ms};
+    }
+    return error(Errc::bad_input,
+                 fmt::format("\"{}\" could be a date: as a Unix time, it is more than a year in the future", text),
+                 kDateHint);
 }
 
-struct TimeOfDay {
-    int seconds = 0, ms = 0;
-    std::optional<int> zone;
-};
-
-/// Returns the offset of the local time zone at `time_s` since the Unix epoch, in seconds east of UTC.
-int64_t local_offset_at(int64_t time_s) {
+/// Returns the local time at `time_s` since the Unix epoch.
+std::tm local_time_at(int64_t time_s) {
     const std::time_t time = time_s;
     std::tm parts{};
     ::localtime_r(&time, &parts);
-    return parts.tm_gmtoff;
+    return parts;
 }
 
 /// Formats the clock reading `clock_ms`, which counts from 1970-01-01T00:00, with the zone `offset_s` east of UTC.
@@ -155,20 +117,30 @@ Result<void> check_local_zone() {
 }
 
 /// Returns the offset that the local time zone has when its clocks show `clock_ms`. Fails if the clocks skip or repeat
-/// that time, or if the zone is unknown.
-Result<int64_t> find_local_offset(int64_t clock_ms) {
+/// that time, or if the zone is unknown. An abbreviation can stand for several zones, so `zone_name` must be empty or
+/// the one that the local zone has at that time.
+Result<int64_t> find_local_offset(int64_t clock_ms, const std::string& zone_name) {
     constexpr int64_t kDaySeconds = 86'400;  // more than any offset, and less than the time between two changes
     TRY_VOID(check_local_zone());
     ::tzset();
 
     const int64_t clock_s = clock_ms / 1000;
-    const int64_t before = local_offset_at(clock_s - kDaySeconds), after = local_offset_at(clock_s + kDaySeconds);
+    const int64_t before = local_time_at(clock_s - kDaySeconds).tm_gmtoff;
+    const int64_t after = local_time_at(clock_s + kDaySeconds).tm_gmtoff;
 
     // The zone's offset may change near this time. An offset is valid if it is in force at the instant that it yields.
     std::set<int64_t> offsets;
-    for (const int64_t offset : {before, after})
-        if (local_offset_at(clock_s - offset) == offset) offsets.insert(offset);
+    for (const int64_t offset : {before, after}) {
+        const std::tm local = local_time_at(clock_s - offset);
+        const bool has_name = zone_name.empty() || to_lower(local.tm_zone) == zone_name;
+        if (local.tm_gmtoff == offset && has_name) offsets.insert(offset);
+    }
+
     if (offsets.size() == 1) return *offsets.begin();
+    if (offsets.empty() && !zone_name.empty())
+        return error(Errc::bad_input,
+                     "invalid time zone: an abbreviation must be UTC, GMT or the local one at that time",
+                     "replace the abbreviation with an offset such as +01:00 or -0530");
     return error(Errc::bad_input,
                  offsets.empty() ? "this time does not exist in the local time zone"
                                  : "this time occurs twice in the local time zone",
@@ -176,67 +148,53 @@ Result<int64_t> find_local_offset(int64_t clock_ms) {
                              format_with_offset(clock_ms, before), format_with_offset(clock_ms, after)));
 }
 
-Result<TimeOfDay> parse_time_of_day(TimeScanner& scanner) {
-    TimeOfDay time;
-    auto hour = scanner.consume_number(2, 0, 23);
-    auto minute = hour && scanner.consume_any_of(":") ? scanner.consume_number(2, 0, 59) : std::nullopt;
-    if (!minute) return invalid_time_error("the time of day must be in the form 10:00 or 23:59:59.250");
-    time.seconds = *hour * 3600 + *minute * 60;
+/// Converts `time`, which has a year, to Unix time.
+Result<ParsedTime> resolve_time(const WrittenTime& time) {
+    using namespace std::chrono;
+    const year_month_day date{year(*time.year), month(time.month), day(time.day)};
+    const std::string date_text = fmt::format("{:04}-{:02}-{:02}", *time.year, time.month, time.day);
+    if (!date.ok()) return invalid_time_error("invalid date " + date_text);
+    if (date.year() < year(1970)) return invalid_time_error("times before 1970 are not supported");
+    if (time.weekday && weekday(sys_days(date)) != weekday(*time.weekday))
+        return invalid_time_error(date_text + " is on another day of the week");
 
-    if (scanner.consume_any_of(":")) {
-        auto second = scanner.consume_number(2, 0, 60);
-        auto ms = second ? scanner.consume_fraction() : std::nullopt;
-        if (!ms) return invalid_time_error("the seconds must be in the form 05 or 59.250");
-        time.seconds += std::min(*second, 59);  // Unix time has no leap seconds
-        time.ms = *ms;
+    const int64_t clock_ms = sys_days(date).time_since_epoch().count() * kDayMs + time.time_of_day_ms;
+    TRY(offset, time.offset_s ? Result<int64_t>(int64_t{*time.offset_s}) : find_local_offset(clock_ms, time.zone_name));
+    return ParsedTime{std::max<int64_t>(clock_ms - offset * 1000, 0), !time.offset_s};
+}
+
+/// Returns the year of `time`, which lacks one, as the times in a system log do. The day must be recent, because a day
+/// that is further from today could as well be in the future or in an earlier year.
+Result<int> find_recent_year(const WrittenTime& time, int64_t now_ms) {
+    using namespace std::chrono;
+    const sys_days today{days(now_ms / kDayMs)};
+    // The local date can be one day ahead of UTC.
+    for (sys_days recent = today + days(1); recent > today - days(183); recent -= days(1)) {
+        const year_month_day date(recent);
+        if (date.month() == month(time.month) && date.day() == day(time.day)) return static_cast<int>(date.year());
     }
+    return error(Errc::bad_input, "a time without a year must be from the last six months", "add the year to the time");
+}
 
-    if (scanner.is_at_end()) return time;
-    std::string zone(scanner.remaining());
-    time.zone = scanner.consume_zone();
-    if (!time.zone || !scanner.is_at_end())
-        return invalid_time_error(fmt::format(
-            "invalid time zone \"{}\": use Z or an offset such as +01:00 or -0530, or omit it for local time", zone));
-    return time;
+Result<ParsedTime> parse_timestamp(std::string_view text, int64_t now_ms) {
+    if (is_all_digits(text.substr(0, text.find_first_of(".,")))) return parse_epoch(text, now_ms);
+
+    Result<WrittenTime> time = parse_written_time(text);
+    if (!time) return invalid_time_error(time.error().message);
+    if (!time->year) {
+        TRY(year, find_recent_year(*time, now_ms));
+        time->year = year;
+    }
+    return resolve_time(*time);
 }
 
 }  // namespace
 
-Result<ParsedTime> parse_timestamp(std::string_view text) {
-    using namespace std::chrono;
-    if (is_all_digits(text.substr(0, text.find_first_of(".,")))) {
-        TRY(ms, parse_epoch(text));
-        return ParsedTime{ms};
-    }
-
-    TimeScanner scanner(text);
-    auto y = scanner.consume_number(4, 0, 9999);
-    auto m = y && scanner.consume_any_of("-") ? scanner.consume_number(2, 0, 99) : std::nullopt;
-    auto d = m && scanner.consume_any_of("-") ? scanner.consume_number(2, 0, 99) : std::nullopt;
-    if (!d)
-        return invalid_time_error(
-            fmt::format("invalid time \"{}\": expected a time such as 2026-11-20T10:00:00Z", text));
-
-    year_month_day date{year(*y), month(static_cast<unsigned>(*m)), day(static_cast<unsigned>(*d))};
-    if (!date.ok()) return invalid_time_error(fmt::format("invalid date {}", text.substr(0, 10)));
-    if (date.year() < year(1970)) return invalid_time_error("times before 1970 are not supported");
-
-    TimeOfDay time;
-    if (!scanner.is_at_end()) {
-        if (!scanner.consume_any_of("Tt ")) return invalid_time_error("expected T and a time of day after the date");
-        TRY(parsed, parse_time_of_day(scanner));
-        time = parsed;
-    }
-
-    const int64_t days = sys_days(date).time_since_epoch().count();
-    const int64_t clock_ms = (days * 86'400 + time.seconds) * 1000 + time.ms;
-    TRY(offset, time.zone ? Result<int64_t>(int64_t{*time.zone}) : find_local_offset(clock_ms));
-    return ParsedTime{std::max<int64_t>(clock_ms - offset * 1000, 0), !time.zone};
-}
-
 Result<int64_t> parse_time_ms(std::string_view text) {
-    TRY(timestamp, parse_timestamp(text));
-    return timestamp.ms;
+    TRY(written, parse_written_time(text));
+    if (!written.year) return error(Errc::bad_input, "the time has no year");
+    TRY(time, resolve_time(written));
+    return time.ms;
 }
 
 std::string format_time_ms(int64_t time_ms) {
@@ -254,7 +212,7 @@ Result<ParsedLocation> parse_location(std::string_view text, int64_t now_ms) {
 
     std::string message = fmt::format("\"{}\" is not a valid location", text);
     if (text.starts_with("@")) {
-        auto time = parse_timestamp(text.substr(1));
+        auto time = parse_timestamp(text.substr(1), now_ms);
         if (!time)
             return wrap_error(time.error(), Errc::bad_input, message + ": " + time.error().message, time.error().hint);
         return ParsedLocation{Location::unix_ms(static_cast<uint64_t>(time->ms)), time->is_local_time};
@@ -274,8 +232,8 @@ Result<ParsedLocation> parse_location(std::string_view text, int64_t now_ms) {
         return ParsedLocation{Location::position(std::stoull(std::string(text)))};
 
     // Users often forget the @ before a time.
-    if (!is_all_digits(text) && parse_time_ms(text))
-        return error(Errc::bad_input, message, fmt::format("prefix a time with @: @{}", text));
+    if (!is_all_digits(text) && parse_timestamp(text, now_ms))
+        return error(Errc::bad_input, message, "prefix a time with @: " + shell_quote(fmt::format("@{}", text)));
     return error(Errc::bad_input, message, kLocationHint);
 }
 

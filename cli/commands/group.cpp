@@ -289,6 +289,7 @@ Result<ResetPlan> plan_reset(Client& client, const GroupOptions& options, const 
 
 Result<Report> group_reset(const Context& context, const GroupOptions& options) {
     const auto location = parse_location_argument(options.location);
+    if (!location && options.location.starts_with('@')) return location.error();
     // A number would mean something different in each partition.
     if (!location || location->number())
         return error(Errc::bad_input,

@@ -478,11 +478,13 @@ std::optional<Error> validate_topic(std::string_view value, bool allows_pattern)
     return pattern ? std::nullopt : std::optional(pattern.error());
 }
 
-/// Undoes the decoding of a `+` that was written literally in a time's zone. Only a space directly after the date
-/// separates the time of day.
-void restore_zone_sign(std::string& location) {
-    const size_t space = location.find(' ', std::string_view("@2026-11-20T").size());
-    if (space != std::string::npos) location[space] = '+';
+/// Parses a location in a query. A `+` that was written literally in a time's zone has been decoded as a space.
+Result<view::ParsedLocation> parse_query_location(const std::string& text, WallTime now) {
+    constexpr size_t kZoneOffsetMax = 64;  // no time has more characters before its zone
+    const Result<view::ParsedLocation> location = view::parse_location(text, unix_ms(now));
+    for (size_t at = text.find(' '); !location && at < kZoneOffsetMax; at = text.find(' ', at + 1))
+        if (auto restored = view::parse_location(std::string(text).replace(at, 1, "+"), unix_ms(now))) return restored;
+    return location;
 }
 
 std::string normalize_flag(const std::string& value) {
@@ -512,11 +514,7 @@ std::optional<Error> validate_value(ParamType type, std::string& value) {
         case ParamType::number_or_zero:
             if (value == "0" || is_positive_number(value)) return std::nullopt;
             return invalid("expected a positive integer or 0");
-        case ParamType::location: {
-            restore_zone_sign(value);
-            const auto location = view::parse_location(value, 0);
-            return location ? std::nullopt : std::optional(location.error());
-        }
+        case ParamType::location: break;  // parse_parameter() needs the result
 
         case ParamType::duration: {
             const auto time = conf::parse_duration(value);
@@ -604,7 +602,7 @@ std::optional<std::string> decode_query_part(std::string_view part) {
 }
 
 /// Validates one `name=value` of a query against the parameters of `route`, and adds it to `into`.
-std::optional<HttpError> parse_parameter(const Route& route, std::string_view pair, ParsedRequest& into) {
+std::optional<HttpError> parse_parameter(const Route& route, std::string_view pair, WallTime now, ParsedRequest& into) {
     const size_t equals = std::min(pair.find('='), pair.size());
     auto name = decode_query_part(pair.substr(0, equals));
     auto value = decode_query_part(pair.substr(std::min(equals + 1, pair.size())));
@@ -624,7 +622,14 @@ std::optional<HttpError> parse_parameter(const Route& route, std::string_view pa
                            hint);
     }
 
-    if (auto invalid = validate_value(match->type, *value)) {
+    std::optional<Error> invalid = validate_value(match->type, *value);
+    if (match->type == ParamType::location) {
+        if (const auto location = parse_query_location(*value, now))
+            into.locations.emplace(*name, *location);
+        else
+            invalid = location.error();
+    }
+    if (invalid) {
         invalid->message =
             fmt::format("invalid value `{}` for `{}`: {}", value->substr(0, 200), *name, invalid->message);
         return HttpError{400, std::move(*invalid)};
@@ -778,7 +783,8 @@ std::optional<std::string> percent_decode(std::string_view text) {
     return out;
 }
 
-std::optional<HttpError> parse_request(std::string_view method, std::string_view target, ParsedRequest& into) {
+std::optional<HttpError> parse_request(std::string_view method, std::string_view target, WallTime now,
+                                       ParsedRequest& into) {
     const size_t query_start = std::min(target.find('?'), target.size());
     const std::string_view path = target.substr(0, query_start);
 
@@ -802,7 +808,7 @@ std::optional<HttpError> parse_request(std::string_view method, std::string_view
 
     for (std::string_view pair : split(target.substr(std::min(query_start + 1, target.size())), '&'))
         if (!pair.empty())
-            if (auto http_error = parse_parameter(*into.route, pair, into)) return http_error;
+            if (auto http_error = parse_parameter(*into.route, pair, now, into)) return http_error;
 
     for (const Parameter& parameter : into.route->parameters)
         if (parameter.is_required && !into.has(parameter.name))

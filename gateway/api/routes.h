@@ -13,6 +13,8 @@
 #include <vector>
 
 #include "base/principal.h"
+#include "base/time_types.h"
+#include "view/location.h"
 
 namespace raftd::gateway {
 
@@ -125,7 +127,8 @@ struct ParsedRequest {
     uint64_t credential_id = 0;  // the conf::Token::id() or Principal::key_id that authenticated `caller`, or 0
     std::string path_param;      // the decoded value of the path's placeholder, if any
     std::map<std::string, std::string, std::less<>> params;
-    std::vector<std::string> record_headers = {};  // all values of the parameter `header`, in order
+    std::vector<std::string> record_headers = {};                // all values of the parameter `header`, in order
+    std::map<std::string, view::ParsedLocation> locations = {};  // the values of the parameters that are locations
 
     const Permissions& permissions() const { return caller->permissions; }
     bool has(std::string_view name) const { return params.find(name) != params.end(); }
@@ -166,8 +169,10 @@ inline HttpError bad_request(std::string message, std::string hint = {}) {
 }
 
 /// Matches `method` and `target` (the raw path and query) to a route and validates the parameters. Fills
-/// `into` and returns std::nullopt on success. Otherwise returns an error with status 400, 404 or 405.
-std::optional<HttpError> parse_request(std::string_view method, std::string_view target, ParsedRequest& into);
+/// `into` and returns std::nullopt on success. Otherwise returns an error with status 400, 404 or 405. The times in
+/// the parameters are judged by `now`.
+std::optional<HttpError> parse_request(std::string_view method, std::string_view target, WallTime now,
+                                       ParsedRequest& into);
 
 /// Decodes %XX escapes. Returns std::nullopt if an escape is malformed. Does not convert `+` to a space.
 std::optional<std::string> percent_decode(std::string_view text);

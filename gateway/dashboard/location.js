@@ -1,8 +1,9 @@
 // Parses the target of a jump: a number, or a time in any form that the page prints. A time without a zone is in the
-// browser's time zone, not in the gateway's.
+// browser's time zone, not in the gateway's. The gateway parses a Unix time, and any other form that has a zone.
 
 const kDate = /^(?:(\d{4})-)?(\d\d?)-(\d\d?)(?:[T ]\s*|$)/i;
 const kTime = /^(\d\d?):(\d\d)(?::(\d\d)(\.\d+)?)? ?(Z|[+-](?:[01]\d|2[0-3]):?[0-5]\d)?$/i;
+const kGatewayTime = /^@\d+(\.\d+)?$|(\d:\d\d|T\d{6}).*(UTC|GMT|Z$|[+-]\d\d)/;
 const kDuration = /(\d+(?:\.\d+)?) ?(ms|s|min|m|h|d|w|y)/g;
 /** @type {Record<string, number>} */
 const kUnitMs = {ms: 1, s: 1e3, m: 6e4, min: 6e4, h: 36e5, d: 864e5, w: 6048e5, y: 31536e6};
@@ -57,7 +58,9 @@ export function parseLocation(text) {
   if (/^[1-9]\d{0,14}$/.test(digits)) return digits;
 
   const parts = [...text.matchAll(kDuration)];
-  let ms = /^@\d+(\.\d+)?$/.test(text) ? Math.round(+text.slice(1) * 1000) : parseTime(text.replace(/^@/, ""));
+  const time = text.replace(/^@/, "");
+  let ms = parseTime(time);
+  if (Number.isNaN(ms) && kGatewayTime.test(text)) return "@" + time;
   if (parts.length > 0 && /^[-−]?\s*$/.test(text.replace(kDuration, "")))
     ms = parts.reduce((rest, [, count, unit]) => rest - +count * kUnitMs[unit], Date.now());
 

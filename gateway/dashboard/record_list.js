@@ -53,7 +53,7 @@ export function showNotice(text) {
  */
 async function loadAround(at, signal) {
   const source = currentSource(), isNumber = /^\d+$/.test(at);
-  const record = await source.readFirst({from: isNumber ? +at : "@" + at, bytes: 1}, signal);
+  const record = await source.readFirst({from: isNumber ? +at : at.replace(/^@?/, "@"), bytes: 1}, signal);
   const marked = record && source.numberOf(record);
   const page = new Page(source, (marked ?? Infinity) - 1);
   await page.extendDown(1, marked ? kShown / 2 : kShown, signal);

@@ -12,7 +12,7 @@ import {element, fieldNode} from "./dom.js";
  * @property {string | null} find the text that the listed records contain
  * @property {string | null} from the number at which the list starts
  * @property {string | null} to the number at which the list ends
- * @property {string | null} at the number or the ISO time of the record in the middle of the list
+ * @property {string | null} at the number, the ISO time or the `@TIME` of the record in the middle of the list
  * @property {string | null} record the number of the open record
  * @property {string | null} format how the open record is shown
  * @property {string | null} group the consumer group whose cursors are listed
@@ -28,7 +28,7 @@ const kNumber = /^\d{1,15}$/;
 /** A search becomes a regular expression, whose size browsers limit. The input field has the same maximum length. */
 const kText = /^(?=.*\S).{1,2000}$/s;
 /** @type {Record<keyof View, RegExp>} */
-const kValid = {topic: /./, key: /^/, find: kText, from: kNumber, to: kNumber, at: /^[1-9][\d:.TZ-]*$/,
+const kValid = {topic: /./, key: /^/, find: kText, from: kNumber, to: kNumber, at: /^[1-9][\d:.TZ-]*$|^@./,
   record: /^[1-9]\d{0,14}$/, format: /^(json|text|hex)$/, group: /^/, prefix: /./};
 const kFields = /** @type {(keyof View)[]} */ (Object.keys(kValid));
 

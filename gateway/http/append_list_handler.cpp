@@ -157,7 +157,8 @@ private:
     void add_item(const AppendListItem& source, Instant now) {
         ParsedRequest parsed;
         parsed.caller = principal_;
-        std::optional<HttpError> refusal = parse_request("POST", fmt::format("/v1/records?{}", source.query), parsed);
+        std::optional<HttpError> refusal =
+            parse_request("POST", fmt::format("/v1/records?{}", source.query), context_.clock.wall(), parsed);
         if (!refusal) refusal = authorize_item(parsed);
         // The request itself has been charged for the first item.
         if (!refusal && !items_.empty()) refusal = middleware_.admit_item(id_);

@@ -76,7 +76,7 @@ view::Json rules_to_json(pb::RetentionInfo state) {
 
 /// Returns the location in the parameter `name`, which the route's table has validated.
 view::ParsedLocation get_location(const FiberHandler& handler, std::string_view name) {
-    return *view::parse_location(handler.request.text(name), unix_ms(handler.context().clock.wall()));
+    return handler.request.locations.at(std::string(name));
 }
 
 /// Returns the duration in the parameter `name`, or std::nullopt if it is absent or `forever`.
@@ -384,7 +384,7 @@ Served serve_trim(FiberHandler& handler, const view::ParsedLocation& given) {
     return without_retry(state.error(), std::move(repetition));
 }
 
-std::function<Served(FiberHandler&)> select_route(const ParsedRequest& parsed, int64_t now_ms) {
+std::function<Served(FiberHandler&)> select_route(const ParsedRequest& parsed) {
     switch (parsed.route->operation) {
         case Operation::open_producer:
         case Operation::get_producer:
@@ -407,8 +407,8 @@ std::function<Served(FiberHandler&)> select_route(const ParsedRequest& parsed, i
         case Operation::resume_rules: return serve_rules;
         case Operation::erase: return serve_erase;
         case Operation::trim: {
-            const auto given =
-                *view::parse_location(parsed.text(parsed.has("located_from") ? "located_from" : "before"), now_ms);
+            const view::ParsedLocation given =
+                parsed.locations.at(parsed.has("located_from") ? "located_from" : "before");
             return [given](FiberHandler& handler) { return serve_trim(handler, given); };
         }
         default: return nullptr;
@@ -419,7 +419,7 @@ std::function<Served(FiberHandler&)> select_route(const ParsedRequest& parsed, i
 
 HandlerPtr make_control_handler(Context& context, io::HttpId id, const ParsedRequest& parsed,
                                 const std::string& caller) {
-    auto serve = select_route(parsed, unix_ms(context.clock.wall()));
+    auto serve = select_route(parsed);
     return serve ? std::make_unique<FiberHandler>(context, id, parsed, caller, std::move(serve)) : nullptr;
 }
 

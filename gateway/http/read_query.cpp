@@ -78,7 +78,7 @@ ReadQuery::ReadQuery(const ParsedRequest& parsed, const io::HttpRequest& request
     if (is_single)
         set_single(parsed.path_param, now_ms);
     else
-        set_range(parsed, now_ms);
+        set_range(parsed);
     if (!tail.follow) count = std::min(count, tail.from.count().value_or(kUnbounded));
 }
 
@@ -95,7 +95,7 @@ void ReadQuery::set_single(const std::string& text, int64_t now_ms) {
     count = 1;
 }
 
-void ReadQuery::set_range(const ParsedRequest& parsed, int64_t now_ms) {
+void ReadQuery::set_range(const ParsedRequest& parsed) {
     if (parsed.has("from") && parsed.has("last"))
         parse_error = bad_request("cannot combine `from` and `last`", "remove one of them");
     tail.from = From::last(parsed.has("last") ? parsed.number("last") : kDefaultRecordCount);
@@ -106,14 +106,14 @@ void ReadQuery::set_range(const ParsedRequest& parsed, int64_t now_ms) {
     if (reads_all && tail.scope.is_topic()) tail.from = Position{1};
     if (reads_all && tail.scope.is_log()) tail.from = From::first();
     if (tail.from == From::last(0)) tail.from = From::end();
-    if (parsed.has("from")) tail.from = *view::parse_location(parsed.text("from"), now_ms);
+    if (parsed.has("from")) tail.from = parsed.locations.at("from");
 
     if (!parsed.has("to") || parsed.text("to") == "end") {
         if (parsed.has("to") && tail.follow) parse_error = bad_request("cannot use to=end when following the log");
         return;
     }
 
-    const Location to = *view::parse_location(parsed.text("to"), now_ms);
+    const Location to = parsed.locations.at("to");
     if (!parsed.has("from") && tail.follow)
         parse_error = bad_request("`to` requires `from` in a read that follows the log",
                                   "pass from=first to start at the oldest record");

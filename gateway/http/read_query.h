@@ -51,7 +51,7 @@ struct ReadQuery {
 
 private:
     void set_single(const std::string& text, int64_t now_ms);
-    void set_range(const ParsedRequest& parsed, int64_t now_ms);
+    void set_range(const ParsedRequest& parsed);
     bool resume_topic(std::string_view text);
 };
 

@@ -19,7 +19,7 @@ extern "C" int LLVMFuzzerTestOneInput(const uint8_t* data, size_t size) {
     for (const gateway::AppendListItem& item : *items) {
         encoded += fmt::format("{} {}\n{}", item.body.size(), item.query, item.body);
         gateway::ParsedRequest parsed;
-        gateway::parse_request("POST", fmt::format("/v1/records?{}", item.query), parsed);
+        gateway::parse_request("POST", fmt::format("/v1/records?{}", item.query), {}, parsed);
         require(parsed.route != nullptr && parsed.route->operation == gateway::Operation::append);
     }
     const auto again = gateway::parse_append_list(encoded);

@@ -101,7 +101,8 @@ extern "C" int LLVMFuzzerTestOneInput(const uint8_t* data, size_t size) {
     for (const io::HttpRequest& request : requests) {
         gateway::check_host_and_origin(request, {});
         gateway::ParsedRequest parsed;
-        const auto rejection = gateway::parse_request(request.method, gateway::strip_authority(request.target), parsed);
+        const auto rejection =
+            gateway::parse_request(request.method, gateway::strip_authority(request.target), {}, parsed);
         require(rejection.has_value() || parsed.route != nullptr);
         if (rejection) continue;
         // No tokens are configured.

@@ -258,14 +258,17 @@ class Navigation(RecordsTest):
 
         year = browser.run("new Date().getFullYear()")
         for text, moment in (("2020-01-08", "2020-01-07T23:00:00.000Z"), ("01-01 01:30", f"{year}-01-01T00:30:00.000Z"),
-                           ("2020-07-08 14:30", "2020-07-08T12:30:00.000Z"), ("@86400", "1970-01-02T00:00:00.000Z"),
+                           ("2020-07-08 14:30", "2020-07-08T12:30:00.000Z"),
                            ("2020-07-08 14:30:05.25Z", "2020-07-08T14:30:05.250Z"),
                            ("2020-07-08T14:30-0130", "2020-07-08T16:00:00.000Z")):
             self.submit(target=text)
             self.assertEqual(browser.run("location.hash"), "#at=" + moment)
-        for text, lsn in (("2020-01-08", 1), ("2", 2), (printed, 1), ("3", 3), ("-2h", 1)):
+        for text, lsn in (("2020-01-08", 1), ("2", 2), (printed, 1), ("3", 3), ("-2h", 1), ("2", 2), ("@86400", 1),
+                          ("3", 3), ("2020-01-08 10:00:00+00", 1), ("2", 2), ("Wed, 08 Jan 2020 10:00:00 GMT", 1)):
             self.submit(target=text)
             browser.wait(f"{MARKED} === '{lsn}'", f"the jump to {text}")
+        self.submit(target=f"@{year + 10}011006")
+        browser.wait("document.querySelector('#records').textContent.includes('could be a date')", "the refusal")
         self.submit(target="4,000")
         self.wait_for_text("#notice", "No records at or after LSN 4,000.")
 

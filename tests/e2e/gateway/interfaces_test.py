@@ -276,7 +276,7 @@ class Interfaces(unittest.TestCase):
         """Runs all rows, and then fails with each row whose outcome or effect was not the expected one. A row whose
         operation is in `lacks` goes through HTTP instead if it has an effect, because the later rows depend on that."""
         differences, state = [], read_state(self.cluster)
-        for line in TABLE.read_text().splitlines():
+        for line in TABLE.read_text().replace("@tomorrow", f"@{int(time.time()) + 86400}").splitlines():
             if not line or line[0] == "#":
                 continue
             if line[0] == "$":

@@ -74,7 +74,7 @@ class Retention(OneMember):
         lsns = [log.append(data, topic=topic).last_lsn for data, topic in (
             ("a", "order/1"), ("x", "orders"), ("b", "order/2"), ("x", ...), ("c", "order/1"), ("x", "mail"))]
         self.assertEqual([read(), read("first"), read("-1h")], [["a", "b", "c"]] * 3)
-        self.assertEqual([read(lsns[1]), read(lsns[5]), read("end"), read("@4000000000")], [["b", "c"], [], [], []])
+        self.assertEqual([read(lsns[1]), read(lsns[5]), read("end"), read("@2096-01-01")], [["b", "c"], [], [], []])
         self.assertEqual([read(to=lsns[3]), read(to=lsns[3], follow=True)], [["a", "b"]] * 2)
         self.assert_refused("bad_input", log.append, "d", topic="order/*")
         self.assertRaises(ValueError, log.delete_topic, "order/*")

@@ -283,7 +283,7 @@ class Topics(OneMember):
         lsn = log.append("a", "b", "c", topic="http/trimmed").last_lsn
         self.assertIsNone(get("topic=http/trimmed").headers["Raftd-Trimmed-Before"])
         self.cluster.run("trim", "--before", lsn, "--yes")
-        for query in ("last=10", "last=2&format=raw", "from=first&follow", "from=-1h", "from=@0&to=@4000000000"):
+        for query in ("last=10", "last=2&format=raw", "from=first&follow", "from=-1h", "from=@0&to=@2096-01-01T00:00Z"):
             for topic, first in (("&topic=http/trimmed", 3), ("&topic=http/emptied", 3), ("", lsn)):
                 self.assertEqual(get(query + topic).headers["Raftd-Trimmed-Before"], str(first), query + topic)
         for query in ("last=1", "from=3", "from=end"):

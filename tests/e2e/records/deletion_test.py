@@ -40,7 +40,7 @@ class Deletion(unittest.TestCase):
 
     def test_trim_to_a_future_time_or_a_compact_date_is_refused(self):
         self.log.append("a", topic="t")
-        for time, reason in ("@4102444800", "in the future"), ("@20270106", "could be a date"), ("@270106", "a date"):
+        for time, reason in ("@2100-01-01", "in the future"), ("@20270106", "could be a date"), ("@270106", "a date"):
             for flags, query, options in ([], "", {}), (["--topic", "t"], "&topic=t", {"topic": "t"}):
                 self.assertIn(reason, self.cluster.run("trim", "--before", time, "--yes", *flags, check=2).stderr)
                 self.assertEqual(self.http("POST", f"/v1/trim?before={time}{query}")[0], 400)

@@ -98,9 +98,9 @@ class TailByTime(TimedLog):
         self.assertEqual(self.lsns(self.tail("--from", self.at(low), "--to", self.at(high))), expected)
         self.assertEqual(self.lsns(self.tail("--from", "@0")), self.lsns(self.records))
         self.assertEqual(self.lsns(self.tail("--from", "-7d")), self.lsns(self.records))
-        self.assertEqual(self.tail("--from", "@4000000000"), [])
+        self.assertEqual(self.tail("--from", "@2096-01-01T00:00Z"), [])
         self.assertEqual(self.tail("--to", "-7d"), [])
-        self.assertEqual(self.tail("--from", "@4000000000", "--count", "3"), [])
+        self.assertEqual(self.tail("--from", "@2096-01-01T00:00Z", "--count", "3"), [])
 
     def test_all_time_formats_are_equivalent(self):
         stamp = self.stamps[len(self.stamps) // 2] // 1000
@@ -115,7 +115,7 @@ class TailByTime(TimedLog):
         self.assertEqual([json.loads(line)["lsn"] for line in local.splitlines()], expected)
 
     def test_invalid_times_are_rejected(self):
-        for form, reason in (("@2026-02-30", "invalid date"), ("@1732100000000", "milliseconds"), ("-2", "-2h"),
+        for form, reason in (("@2026-02-30", "invalid date"), ("@173210000000", "in the future"), ("-2", "-2h"),
                              ("@yesterday", "invalid time"), ("2026-11-20", "not a valid location")):
             done = self.cluster.run("tail", "--from", form, check=2)
             self.assertIn(reason, done.stderr)

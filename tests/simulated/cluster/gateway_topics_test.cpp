@@ -79,7 +79,7 @@ TEST_F(SimGatewayTopics, ReadsCountInPositions) {
                                           {"from=2&to=2", "b\n"},
                                           {"last=2", "b\nc\n"},
                                           {"from=4", ""},
-                                          {"from=@0&to=@4000000000", "a\nb\nc\n"}}) {
+                                          {"from=@0&to=@2096-01-01T00:00Z", "a\nb\nc\n"}}) {
         const FakeResponse& range = other.get(std::string("/v1/records?topic=orders&format=lines&") + query);
         EXPECT_EQ(range.body, expected) << query;
         EXPECT_EQ(range.header("Raftd-Count"), std::to_string(range.body.size() / 2)) << query;
@@ -553,8 +553,8 @@ TEST_F(SimGatewayPatterns, PagesEndAtTheirLastLsn) {
                                           {"from=7", " 7"},
                                           {"from=8", " 7"},
                                           {"from=end", " 7"},
-                                          {"from=@0&to=@4000000000", "abc 7"},
-                                          {"from=@4000000000&to=5", " 5"},
+                                          {"from=@0&to=@2096-01-01T00:00Z", "abc 7"},
+                                          {"from=@2096-01-01T00:00Z&to=5", " 5"},
                                           {"from=3&to=5&follow", "b "},
                                           {"from=3&count=2&follow", "bc "}}) {
         const FakeResponse& page = read(query);
@@ -720,7 +720,7 @@ TEST_F(SimGatewayCompaction, RangesSkipGapsAndCountRecords) {
                                           {"from=8&to=8", " 8"},
                                           {"from=5&to=8", "c 8"},
                                           {"last=3", "de 10"},
-                                          {"from=@0&to=@4000000000", "abcde 10"},
+                                          {"from=@0&to=@2096-01-01T00:00Z", "abcde 10"},
                                           {"from=3&to=8&follow", "bc "},
                                           {"from=4&to=5&follow", " "},
                                           {"from=3&count=3&follow", "bcd "}}) {

@@ -482,7 +482,8 @@ struct HttpMatrix : GrantsMatrix {
     Probe probe_of(const TextProbe& row) {
         const std::string line = bank.fill(row.request);
         ParsedRequest parsed;
-        EXPECT_FALSE(parse_request(line.substr(0, line.find(' ')), line.substr(line.find(' ') + 1), parsed)) << line;
+        EXPECT_FALSE(parse_request(line.substr(0, line.find(' ')), line.substr(line.find(' ') + 1), {}, parsed))
+            << line;
         const std::string body = has_body(*parsed.route) ? "shop.record" : "";
         return {row_of(*parsed.route), row.needs, row.shows, [this, row, body](const Tenant& tenant) {
                     const fakes::FakeResponse& reply = finish(begin_http(tenant.fill(row.request), {}, "shop", body));

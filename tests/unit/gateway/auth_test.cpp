@@ -11,7 +11,7 @@ const std::string kToken = "raftd_secret";
 /// Returns 200 if `request` is authorized, and the error status otherwise. The request must match a route.
 int authorization_status(const AuthConfig& auth, const io::HttpRequest& request) {
     ParsedRequest parsed;
-    EXPECT_FALSE(parse_request(request.method, request.target, parsed)) << request.target;
+    EXPECT_FALSE(parse_request(request.method, request.target, {}, parsed)) << request.target;
     const auto rejection = authorize(auth, request, parsed);
     return rejection ? rejection->status : 200;
 }
@@ -83,7 +83,7 @@ TEST(Authorization, EachRouteRequiresItsPermission) {
     for (const auto& [method, target, allowed] : kPermissionCases) {
         const std::string_view allowed_signs = allowed;
         ParsedRequest parsed;
-        ASSERT_FALSE(parse_request(method, target, parsed)) << target;
+        ASSERT_FALSE(parse_request(method, target, {}, parsed)) << target;
         seen.insert(parsed.route);
         EXPECT_EQ(authorization_status(make_auth_config("append+read"), make_test_request(method, target)),
                   allowed_signs.find('-') != allowed_signs.npos ? 200 : 401)

@@ -11,7 +11,7 @@ namespace {
 /// Returns the path of the matching route, or "STATUS message; hint" if the request is rejected.
 std::string describe_routing(std::string_view method, std::string_view target) {
     ParsedRequest parsed;
-    const auto rejection = parse_request(method, target, parsed);
+    const auto rejection = parse_request(method, target, {}, parsed);
     if (!rejection) return std::string(parsed.route->path) + (parsed.path_param.empty() ? "" : " " + parsed.path_param);
     return std::to_string(rejection->status) + " " + rejection->error.message + "; " + rejection->error.hint;
 }
