@@ -75,7 +75,8 @@ std::optional<Error> explain_altered_start(const std::string& path, std::string_
             Errc::damaged,
             path + " is a backup whose line ends were converted to CR LF, as by a terminal or a transfer in text mode",
             "copy or save it again in binary mode, and without -t for ssh, docker or kubectl");
-    if (*offset == 0) return std::nullopt;
+    // A tar file may start with another entry than CURRENT, such as a pax header. The reader judges those entries.
+    if (start.substr(kTarMagicOffset).starts_with("ustar")) return std::nullopt;
     return error(Errc::bad_input,
                  fmt::format("{} has {} bytes of other data, such as messages, before the backup", path, *offset),
                  format_filter_hint(path, fmt::format("tail -c +{}", *offset + 1)));

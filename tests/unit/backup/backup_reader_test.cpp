@@ -215,6 +215,7 @@ TEST(Backup, SaysHowToUndoWhatOtherToolsDid) {
         {tar.substr(0, tar.size() / 2), "is truncated", "join all of its parts"},
         {with_tar_field(tar, 0, 156, "5"), "not a regular file", "tar --format=ustar"},
         {with_tar_field(tar, 0, 156, "x"), "not a regular file", "tar --format=ustar"},
+        {with_tar_field(tar, 0, 156, "x").substr(0, 1024) + tar, "not a regular file", "tar --format=ustar"},
         {with_tar_field(tar, 0, 0, "./CURRENT"), "unexpected file name", "tar --format=ustar"},
     };
     for (const auto& [content, message, hint] : cases) {
