@@ -190,6 +190,12 @@ Result<std::string> edit_cluster_toml(const std::string& text, const ClusterSpec
     if (problems.empty() && after.config_index == spec.config_index &&
         std::ranges::is_permutation(after.members, spec.members))
         return edited;
+
+    // The layout is to blame only if the same members are valid in the usual layout. The line of a problem is omitted,
+    // because it is not a line of the user's file.
+    problems.clear();
+    parse_cluster_spec(render_cluster_toml(spec), layout::kClusterFile, problems);
+    if (!problems.empty()) return error(Errc::bad_input, problems.front().message, problems.front().hint);
     return error(Errc::bad_input, "cluster.toml is valid, but its layout cannot be edited automatically",
                  "write each member as a [[member]] block with one setting per line, as raftctl init does");
 }

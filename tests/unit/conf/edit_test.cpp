@@ -133,6 +133,7 @@ TEST(ClusterFileEdit, RejectsUneditableLayout) {
     EXPECT_EQ(*edit_cluster_toml(text, spec), text);
     spec.members[0].priority = 3;
     EXPECT_EQ(edit_cluster_toml(text, spec).error().code, Errc::bad_input);
+    EXPECT_NE(edit_cluster_toml(text, spec).error().message.find("layout"), std::string::npos);
 }
 
 TEST(ClusterFileEdit, ReplacementMemberReusesBlock) {
@@ -174,6 +175,13 @@ TEST(NodeFileEdit, AddsMissingSection) {
     EXPECT_EQ(*edit_node_toml(ends_with_section, {"logging", "level", "warn"}),
               ends_with_section + "\nlevel = \"warn\"\n");
     EXPECT_EQ(edit_node_toml("[tls", kTlsDirSetting).error().code, Errc::bad_input);
+}
+
+TEST(ClusterFileEdit, BlamesAnInvalidMemberAndNotTheLayout) {
+    ClusterSpec spec = parse_valid_spec(kClusterFile);
+    spec.members.back().peer = spec.members.front().peer;
+    EXPECT_EQ(edit_cluster_toml(kClusterFile, spec).error().message,
+              "member.peer: \"" + spec.members.front().peer + "\" is already the peer address of n1");
 }
 
 TEST(ClusterFileEdit, RejectsInvalidToml) {
