@@ -105,6 +105,18 @@ uint64_t follower_last_lsn(const pb::FollowerStatus& follower, const MemberView&
     return follower.match_lsn() != 0 || !member.status ? follower.match_lsn() : member.status->last_lsn();
 }
 
+/// Records how far the connected `member` is behind. The age of what it lacks is not enough to judge it, because a
+/// burst that is a second old can take minutes on a slow link. The leader's verdict `caught_up` also covers the size.
+void apply_lag(const pb::Status& leader, const pb::FollowerStatus& follower, MemberView& member) {
+    member.lag_ms = follower.lag_ms();
+    if (follower.lag_ms() == 0) return;
+
+    member.would_stall_appends =
+        !follower.caught_up() || is_lagging(member) || follower.lag_ms() >= leader.election_timeout_ms();
+    if (member.status && member.status->has_data_bytes() && has_known_commit(*member.status))
+        member.lag_bytes = leader.data_bytes() - std::min(leader.data_bytes(), member.status->data_bytes());
+}
+
 /// Adds the leader's view of each member: whether it is connected, why not, and how far it lags.
 void apply_leader_status(ClusterView& view) {
     const pb::Status& status = *view.leader->status;
@@ -140,7 +152,7 @@ void apply_leader_status(ClusterView& view) {
             const uint64_t follower_lsn = follower_last_lsn(follower, member);
             member.match_index = follower.match_index();
             if (member.status) member.lag_records = leader_lsn - std::min(leader_lsn, follower_lsn);
-            if (member.is_connected && follower.has_lag_ms()) member.lag_ms = follower.lag_ms();
+            if (member.is_connected && follower.has_lag_ms()) apply_lag(status, follower, member);
         }
 
         if (member.status && !member.is_connected && !member.is_silent)
@@ -243,7 +255,7 @@ std::string compute_refusal(const ClusterView& view) {
     // The leader admits appends in this case, but they do not commit.
     if (count_spare_voters(view, can_acknowledge) < 0) return find_stall_cause(view);
     const auto is_prompt = [&](const MemberView& member) {
-        return can_acknowledge(member) && !would_stall_appends(view, member);
+        return can_acknowledge(member) && !member.would_stall_appends;
     };
     if (count_spare_voters(view, is_prompt) < 0) return kFollowerBehindCause;
     return leader.has_committed_in_term() ? "" : "new_term";
@@ -363,18 +375,17 @@ const AlarmInfo* find_write_alarm(const MemberView& member) {
 
 bool is_lagging(const MemberView& member) { return member.lag_ms >= kLagMsMax; }
 
-bool would_stall_appends(const ClusterView& view, const MemberView& member) {
-    if (member.lag_ms.value_or(0) == 0) return false;
-    return is_lagging(member) || member.lag_ms >= view.leader->status->election_timeout_ms();
-}
-
 std::string describe_lag(const MemberView& member) {
-    return fmt::format("{} is {} behind", member.name,
-                       format_duration(milliseconds(static_cast<int64_t>(*member.lag_ms))));
+    const std::string age = format_duration(milliseconds(static_cast<int64_t>(*member.lag_ms)));
+    if (member.lag_records.value_or(0) == 0) return fmt::format("{} is {} behind", member.name, age);
+
+    const std::string size = member.lag_bytes == 0 ? "" : fmt::format(" (about {})", format_bytes(member.lag_bytes));
+    return fmt::format("{} is {}{} and {} behind", member.name, format_count(*member.lag_records, "record"), size, age);
 }
 
 bool is_working(const MemberView& member) {
-    return member.is_connected && !lacks_entries(member) && find_write_alarm(member) == nullptr && !is_lagging(member);
+    return member.is_connected && !lacks_entries(member) && find_write_alarm(member) == nullptr &&
+           !member.would_stall_appends;
 }
 
 std::optional<uint64_t> count_failures_tolerated(const ClusterView& view) {
@@ -488,7 +499,7 @@ std::string describe_refusal(const ClusterView& view) {
     if (view.refusal_name == kFollowerBehindCause) {
         std::vector<std::string> lags;
         for (const MemberView& member : view.members)
-            if (member.is_voter && would_stall_appends(view, member)) lags.push_back(describe_lag(member));
+            if (member.is_voter && member.would_stall_appends) lags.push_back(describe_lag(member));
         return fmt::format("the quorum needs a voter that is catching up ({})", fmt::join(lags, ", "));
     }
 

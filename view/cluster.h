@@ -67,9 +67,13 @@ struct MemberView {
     Reason reason = Reason::none;      // why the member did not respond
     double rtt_ms = 0;
     std::optional<uint64_t> lag_records;  // number of records by which the member trails the leader
-    /// The time since the commit of the oldest committed entry that the member lacks, or 0 if it lacks none. Every
-    /// verdict on lag uses this value. Empty unless the member is connected to the leader.
+    /// The time since the commit of the oldest committed entry that the member lacks, or 0 if it lacks none. Empty
+    /// unless the member is connected to the leader.
     std::optional<uint64_t> lag_ms;
+    uint64_t lag_bytes = 0;  // estimates the size of the committed records that the member lacks; 0 if unknown
+    /// True if the member lacks so much, or has lacked it for so long, that appends would stall if the quorum needed
+    /// the member. The leader neither promotes such a member nor transfers leadership to it.
+    bool would_stall_appends = false;
     std::optional<uint64_t> match_index;  // as reported by the leader
 };
 
@@ -155,13 +159,10 @@ bool is_stopped(const MemberView& member);
 const AlarmInfo* find_write_alarm(const MemberView& member);
 /// Returns true if the member lags by 10 s or more. A voter then degrades the cluster.
 bool is_lagging(const MemberView& member);
-/// Returns true if the member lags by the leader's election timeout or more, so that appends would stall if the quorum
-/// needed the member. The leader neither promotes such a member nor transfers leadership to it.
-bool would_stall_appends(const ClusterView& view, const MemberView& member);
-/// Returns a sentence such as "n3 is 12 s behind". `member` must have a `lag_ms`.
+/// Returns a sentence such as "n3 is 9000 records (about 9 MiB) and 12 s behind". `member` must have a `lag_ms`.
 std::string describe_lag(const MemberView& member);
 /// Returns true if the member is connected to the leader, and is not known to have a write alarm, to have a hole
-/// in its log, to need a snapshot to catch up, or to be lagging.
+/// in its log, to need a snapshot to catch up, or to be so far behind that it would stall appends.
 bool is_working(const MemberView& member);
 /// Returns how many more voters, whichever they are, can fail before appends stop, or std::nullopt without a leader.
 std::optional<uint64_t> count_failures_tolerated(const ClusterView& view);

@@ -608,9 +608,9 @@ private:
     void check_lag() {
         for (const MemberView& member : view_.members) {
             const bool blocks =
-                view_.refusal_name == kFollowerBehindCause && member.is_voter && would_stall_appends(view_, member);
+                view_.refusal_name == kFollowerBehindCause && member.is_voter && member.would_stall_appends;
             // A learner is reported as soon as its lag prevents a promotion.
-            const bool is_behind = member.is_voter ? is_lagging(member) : would_stall_appends(view_, member);
+            const bool is_behind = member.is_voter ? is_lagging(member) : member.would_stall_appends;
             if (!blocks && !is_behind) continue;
 
             std::string message = describe_lag(member);

@@ -259,7 +259,7 @@ std::string restart_obstacle(const ClusterView& view, uint64_t id, bool can_paus
         if (!member.is_voter) continue;
         std::string problem = describe_impairment(view, member);
         if (problem.empty() && is_catching_up(view, member, target_index))
-            problem = would_stall_appends(view, member) ? describe_lag(member) : member.name + " has not caught up";
+            problem = member.would_stall_appends ? describe_lag(member) : member.name + " has not caught up";
 
         ++others.total;
         others.matching += problem.empty() && member.id != id;

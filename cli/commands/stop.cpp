@@ -17,8 +17,20 @@ struct StopOptions {
     bool kill = false;
 };
 
-/// Warns if some voters are still running, but too few to commit appends. The lag is taken from the view `before`
-/// the stop, because a new leader has not measured it yet.
+/// Returns true if appends would have to wait for `member`, which is a member's state after the stop. The lag is taken
+/// from the view `before` the stop, because a new leader has not measured it yet.
+bool is_left_behind(const ClusterView& before, const MemberView& member) {
+    const MemberView* earlier = before.find(member.name);
+    if (earlier == nullptr) return false;
+
+    // The leader tolerates several MiB, which a fast link delivers while a member stops. A slow link does not.
+    constexpr uint64_t kSlowLagBytes = 1U << 20;
+    const bool is_slow = earlier->lag_bytes >= kSlowLagBytes && member.status &&
+                         member.status->durable_index() < before.leader->status->commit_index();
+    return earlier->would_stall_appends || is_slow;
+}
+
+/// Warns if some voters are still running, but too few to commit appends.
 void warn_if_quorum_lost(Report& report, const LocatedCluster& cluster, const ClusterView& before) {
     forget_timeouts();
     const ClusterView view = observe(cluster, kStopQueryTimeout);
@@ -27,17 +39,16 @@ void warn_if_quorum_lost(Report& report, const LocatedCluster& cluster, const Cl
 
     // A quorum of running voters is enough only if they can also write, and have caught up.
     if (up.has_quorum()) {
-        const auto is_behind = [&](const MemberView& member) {
-            const MemberView* earlier = before.find(member.name);
-            return earlier != nullptr && would_stall_appends(before, *earlier);
-        };
+        const auto is_behind = [&](const MemberView& member) { return is_left_behind(before, member); };
         const auto can_write = [](const MemberView& member) { return member.status && !find_write_alarm(member); };
         const auto is_prompt = [&](const MemberView& member) { return can_write(member) && !is_behind(member); };
         if (view.count_voters(is_prompt).has_quorum()) return;
 
         std::string problems = describe_write_failures(view);
-        for (const MemberView& member : before.members)
-            if (member.is_voter && is_behind(member)) problems += (problems.empty() ? "" : "; ") + describe_lag(member);
+        for (const MemberView& member : view.members)
+            if (member.is_voter && is_behind(member))
+                problems += fmt::format("{}{}, and appends wait until it has caught up", problems.empty() ? "" : "; ",
+                                        describe_lag(*before.find(member.name)));
         report.warning("too few of the running voters can accept appends: " + problems);
         report.hint("raftctl why");
         return;

@@ -19,7 +19,7 @@ Error transfer_failed_error(const ClusterView& view, uint64_t to) {
     std::string reason = "the member has not caught up, or its disk is full or slow";
     for (const MemberView& member : view.members) {
         if (member.id != to) continue;
-        if (would_stall_appends(view, member)) reason = describe_lag(member);
+        if (member.would_stall_appends) reason = describe_lag(member);
         if (const AlarmInfo* alarm = find_write_alarm(member)) reason = member.name + " " + alarm->description;
         if ((!member.status || !member.is_connected) && !member.failure.empty())
             reason = member.name + ": " + member.failure;

@@ -103,6 +103,10 @@ class SlowLink(unittest.TestCase):
         cluster.run("wait", "healthy")
         until(lambda: cluster.status()["state"] == "healthy", "the lag is over")
 
+    def test_stop_reports_a_backlog_however_young_it_is(self):
+        self.assertRegex(self.import_past_n3().run("stop", "n1").stderr,
+                         r"warning: too few .*n3 is \d+ records \(about [\d.]+ MiB\) .* appends wait")
+
     def test_appends_continue_while_a_transfer_waits_for_a_lagging_voter(self):
         cluster = self.import_past_n3()
         with subprocess.Popen(["raftctl", "transfer-leader", "n3"], cwd=cluster.dir, env=ENVIRONMENT) as transfer:

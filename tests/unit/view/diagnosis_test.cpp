@@ -735,12 +735,36 @@ TEST(Diagnosis, JudgesLagByTime) {
         leader.response->mutable_status()->set_election_timeout_ms(1'000);
         follower_status(leader, 0).set_connected(is_n2_up);
         follower_status(leader, 1).set_lag_ms(lag_ms);
+        follower_status(leader, 1).set_caught_up(lag_ms < 1'000);
         const ClusterView view = build_cluster_view(
             {leader, is_n2_up ? status_from(2, "follower") : failure_from(2), status_from(3, "follower")}, {});
         EXPECT_EQ(summarize_causes(diagnose(view, {}, 0)), causes);
         EXPECT_EQ(view.state == ClusterState::healthy, lag_ms == 9'999);
-        EXPECT_EQ(count_failures_tolerated(view), lag_ms == 9'999 ? 1u : 0u);
+        EXPECT_EQ(count_failures_tolerated(view), 0u);
     }
+}
+
+// A burst that is only a moment old can take minutes to reach a voter on a slow link.
+TEST(Diagnosis, JudgesLagBySize) {
+    const auto view_with = [](bool is_caught_up, bool is_n2_up) {
+        MemberResponse leader = status_from(1, "leader"), behind = status_from(3, "follower");
+        leader.response->mutable_status()->set_election_timeout_ms(1'000);
+        leader.response->mutable_status()->set_last_lsn(12'007);
+        leader.response->mutable_status()->set_data_bytes(13u << 20);
+        behind.response->mutable_status()->set_data_bytes(1u << 20);
+        behind.response->mutable_status()->set_commit_index(5);
+        follower_status(leader, 0).set_connected(is_n2_up);
+        follower_status(leader, 1).set_lag_ms(300);
+        follower_status(leader, 1).set_caught_up(is_caught_up);
+        return build_cluster_view({leader, is_n2_up ? status_from(2, "follower") : failure_from(2), behind}, {});
+    };
+
+    EXPECT_EQ(count_failures_tolerated(view_with(true, true)), 1u);
+    EXPECT_EQ(count_failures_tolerated(view_with(false, true)), 0u);
+    EXPECT_EQ(view_with(false, true).state, ClusterState::healthy);
+    EXPECT_EQ(view_with(true, false).refusal_name, "");
+    EXPECT_EQ(describe_refusal(view_with(false, false)),
+              "the quorum needs a voter that is catching up (n3 is 12000 records (about 12 MiB) and 300 ms behind)");
 }
 
 TEST(Diagnosis, ExplainsStateOfOneRecord) {
