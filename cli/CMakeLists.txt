@@ -79,6 +79,7 @@ raftd_add_library(raftd_cli PCH raftd_proto_pch
         framework/flags.cpp
         framework/report.cpp
         framework/terminal.cpp
+        framework/terminal_text.cpp
         fsck/check.cpp
         fsck/keys.cpp
         fsck/log.cpp

@@ -83,9 +83,8 @@ std::optional<Result<Report>> confirm(const Context& context, const LocatedClust
         return error(Errc::bad_input, fmt::format("this would {}; nothing was done", loss),
                      format_confirmed_command(context));
 
-    // The prompt is printed even with --quiet.
-    std::cerr << "This would " << escape_unprintable(loss) << ". "
-              << (expected == "y" ? "Continue? [y/N] " : fmt::format("Type {} to continue: ", expected)) << std::flush;
+    const std::string question = expected == "y" ? "Continue? [y/N] " : fmt::format("Type {} to continue: ", expected);
+    print_prompt(fmt::format("This would {}. {}", loss, question));
 
     if (read_confirmation(expected)) return std::nullopt;
     if (is_interrupted()) return interrupted_error();

@@ -376,7 +376,7 @@ Report report_doctor_findings(const Context& context, const DoctorFindings& find
     }
 
     Report report(Json::object().add("findings", list));
-    report.data(format_table(rows, "ll", is_color_enabled(context, STDOUT_FILENO)));
+    report.colored(format_table(rows, "ll", is_color_enabled(context, STDOUT_FILENO)));
     if (std::ranges::count(findings, Verdict::bad, &DoctorFinding::verdict) != 0) report.set_outcome(Errc::failed);
     return report;
 }

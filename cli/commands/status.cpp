@@ -131,7 +131,7 @@ Result<Report> report_status(const Context& context, const LocatedCluster& clust
     Report report(to_json(view));
     report.set_outcome(status_outcome(view, options.check));
     const size_t width = terminal_columns();
-    report.data(format_status(view, is_color_enabled(context, STDOUT_FILENO), width == 0 ? SIZE_MAX : width));
+    report.colored(format_status(view, is_color_enabled(context, STDOUT_FILENO), width == 0 ? SIZE_MAX : width));
     add_cluster_notes(report, context, view);
     if (options.watch) return report;
 

@@ -31,8 +31,11 @@ Result<ExitCode> run_top(const Context& context) {
             TRY_VOID(check_status_allowed());
             rates.sample(view, timer->elapsed());
             timer = std::make_unique<Deadline>(kTopTimerMax);
-            // The escape sequences move the cursor to the top and clear the screen.
-            if (!is_interrupted()) write_stdout("\x1b[H\x1b[J" + format_top(view, rates, terminal_columns(), color));
+            if (is_interrupted()) break;
+
+            const std::string text = format_top(view, rates, terminal_columns(), color);
+            write_terminal_control("\x1b[H\x1b[J");  // moves the cursor to the top and clears the screen
+            write_stdout(text, Colors::kept);
         } while (screen.sleep_until_quit(kTopInterval) && write_stdout(""));
     }
     return finish_output(is_interrupted() ? ExitCode::interrupted : ExitCode::success);

@@ -184,9 +184,9 @@ Result<Report> run_why(const Context& context, const WhyOptions& options) {
     for (const Finding& finding : findings) {
         const Highlight tone = finding.blocks_commits ? Highlight::error : Highlight::warning;
         const std::string cause = colorize(escape_unprintable(finding.cause), color ? tone : Highlight::none);
-        report.data(cause + ": " + escape_unprintable(finding.message) + "\n");
+        report.colored(cause + ": " + escape_unprintable(finding.message) + "\n");
     }
-    report.data(format_colored_summary(view, color) + "\n");
+    report.colored(format_colored_summary(view, color) + "\n");
 
     add_cluster_notes(report, context, view);
     if (const std::string writers = view::describe_largest_writers(view); !writers.empty())

@@ -114,16 +114,21 @@ void clear_progress() {
     write_stderr(kClear);
 }
 
-void write_stderr_line(std::string_view line, bool is_transient = false) {
+/// Writes `text`, whose untrusted parts have passed escape_message(), to standard error.
+void write_message(std::string_view text) {
     clear_progress();
-    is_progress_visible = is_transient && captured_output == nullptr && ::isatty(STDERR_FILENO) == 1;
-    std::string text = std::string(line) + (is_progress_visible ? "" : "\n");
-
-    if (captured_output != nullptr) {
+    if (captured_output != nullptr)
         captured_output->append(text);
-        return;
-    }
-    write_stderr(text);
+    else if (::isatty(STDERR_FILENO) == 1)
+        write_stderr(escape_for_terminal(text, Colors::kept));
+    else
+        write_stderr(text);
+}
+
+void write_stderr_line(std::string_view line, bool is_transient = false) {
+    const bool stays_open = is_transient && captured_output == nullptr && ::isatty(STDERR_FILENO) == 1;
+    write_message(std::string(line) + (stays_open ? "" : "\n"));
+    is_progress_visible = stays_open;
 }
 
 }  // namespace
@@ -144,40 +149,47 @@ bool is_color_enabled(const Context& context, int fd) {
     return isatty(fd) == 1 && term != nullptr && std::strcmp(term, "dumb") != 0;
 }
 
-/// Returns the flags that direct the command `words` to the user's cluster, each followed by a space.
-static std::string format_target_flags(const Context& context, const std::string& words) {
-    if (context.cluster.empty() && context.endpoints.empty()) return {};
-    const Command* command = context.raftctl == nullptr ? nullptr : context.raftctl->find_named_command(words);
-    if (command != nullptr && command->help().creates_cluster) return {};
+/// Returns the flags that direct `command` to the user's cluster, each preceded by a space.
+static std::string format_target_flags(const Context& context, const Command& command) {
+    if (command.help().creates_cluster) return {};
 
     std::string flags;
-    if (!context.cluster.empty()) flags += "--cluster " + shell_quote(context.cluster) + " ";
+    if (!context.cluster.empty()) flags += " --cluster " + shell_quote(context.cluster);
 
     // A command that acts only on this machine refuses --endpoint.
-    if (context.endpoints.empty() || command == nullptr || command->help().is_local) return flags;
-    flags += "--endpoint " + shell_quote(fmt::format("{}", fmt::join(context.endpoints, ","))) + " ";
-    if (!context.credentials.empty()) flags += "--credentials " + shell_quote(context.credentials) + " ";
+    if (context.endpoints.empty() || command.help().is_local) return flags;
+    flags += " --endpoint " + shell_quote(fmt::format("{}", fmt::join(context.endpoints, ",")));
+    if (!context.credentials.empty()) flags += " --credentials " + shell_quote(context.credentials);
     return flags;
 }
 
-std::string add_cluster_flag(const Context& context, const std::string& hint) {
-    // A hint that already selects a cluster, by its directory or with a flag, stays as it is.
-    // lint: allow message-text. Only shell syntax is matched.
-    if (hint.starts_with("cd ")) return hint;
-    for (const char* target : {"--cluster", "--endpoint"})
-        if (hint.find(target) != std::string::npos) return hint;
+static bool is_target_flag(std::string_view word) {
+    const std::string_view name = word.substr(0, word.find('='));
+    return name == "--cluster" || name == "--endpoint";
+}
 
-    // lint: allow message-text. Only the program's name is matched.
-    constexpr std::string_view kProgram = "raftctl ";
+std::string add_cluster_flag(const Context& context, const std::string& hint) {
+    if (context.raftctl == nullptr || (context.cluster.empty() && context.endpoints.empty())) return hint;
+    std::vector<std::string_view> words = split_hint(hint);
+    words.erase(std::ranges::find(words, "--"), words.end());  // the rest is data
+
+    // A hint that already selects a cluster, by its directory or with a flag, stays as it is.
+    if (words.empty() || words.front() == "cd" || std::ranges::any_of(words, is_target_flag)) return hint;
+
     std::string result;
-    for (size_t pos = 0; pos < hint.size();) {
-        const size_t match = hint.find(kProgram, pos);
-        const size_t end = match == std::string::npos ? hint.size() : match + kProgram.size();
-        result.append(hint, pos, end - pos);
-        if (match != std::string::npos) result += format_target_flags(context, hint.substr(end));
-        pos = end;
+    size_t copied = 0;
+    for (const std::string_view word : words) {
+        // Without a command after it, the program's name is part of a sentence, or the name of a topic or a cursor.
+        if (word.substr(std::min(word.find_first_not_of("(`"), word.size())) != "raftctl") continue;
+        const size_t end = static_cast<size_t>(word.data() - hint.data()) + word.size();
+        // lint: allow message-text. Only the name of a command is matched.
+        const Command* command = context.raftctl->find_named_command(hint.substr(end));
+        if (command == nullptr) continue;
+
+        result.append(hint, copied, end - copied).append(format_target_flags(context, *command));
+        copied = end;
     }
-    return result;
+    return result.append(hint, copied);
 }
 
 namespace {
@@ -222,9 +234,11 @@ static std::string default_hint(const Context& context, const Error& error) {
     if (error.reason == Reason::permission_denied) return denied_hint_callback();
     if (const std::string_view remedy = errno_remedy(error.error_number); !remedy.empty()) return std::string(remedy);
     if (error.reason == Reason::beyond_end)
-        return "raftctl status shows the last LSN, and raftctl topic list the last positions";
+        return add_cluster_flag(context,
+                                "raftctl status shows the last LSN, and raftctl topic list the last positions");
     if (error.code == Errc::damaged)
-        return "raftctl verify --deep checks the running members, and raftctl snapshot verify FILE checks a backup";
+        return add_cluster_flag(context, "raftctl verify --deep checks the running members") +
+               ", and raftctl snapshot verify FILE checks a backup";
 
     if (context.raftctl == nullptr || (error.reason != Reason::none && error.code != Errc::bad_input)) return {};
     const std::string help = context.raftctl->help_command();
@@ -280,6 +294,7 @@ void print_warning(const Context& context, std::string_view message) {
     print_note(context, "warning: " + std::string(message));
 }
 void print_important_warning(const std::string& message) { write_stderr_line(escape_message("warning: " + message)); }
+void print_prompt(std::string_view question) { write_message(escape_message(question)); }
 void print_hint(const Context& context, const std::string& hint) {
     print_note(context, "hint: " + add_cluster_flag(context, hint));
 }
@@ -303,7 +318,7 @@ void print_verbose(const Context& context, std::string_view line) {
 OutputCapture::OutputCapture() { captured_output = &text_; }
 OutputCapture::~OutputCapture() { captured_output = nullptr; }
 
-bool write_stdout(std::string_view bytes) {
+static bool write_unescaped(std::string_view bytes) {
     if (captured_output != nullptr) {
         captured_output->append(bytes);
         return true;
@@ -320,6 +335,13 @@ bool write_stdout(std::string_view bytes) {
     if (stdout_errno == EINTR) write_stderr_line("raftctl: interrupted; the output is incomplete");
     return stdout_errno == 0;
 }
+
+bool write_stdout(std::string_view bytes, Colors colors) {
+    const bool is_terminal = captured_output == nullptr && ::isatty(STDOUT_FILENO) == 1;
+    return is_terminal ? write_unescaped(escape_for_terminal(bytes, colors)) : write_unescaped(bytes);
+}
+
+bool write_terminal_control(TerminalControl sequence) { return write_unescaped(sequence.text); }
 
 bool print_json(const Json& object) { return write_stdout(object.to_line()); }
 

@@ -10,6 +10,7 @@
 
 #include "base/result.h"
 #include "base/shell_quote.h"
+#include "cli/framework/terminal_text.h"
 #include "raftd/instant.h"
 #include "view/errors.h"
 #include "view/json.h"
@@ -26,6 +27,12 @@ using view::to_exit_code;  // some commands overload it for their own result typ
 enum class Output : uint8_t { text, json, jsonl };
 /// The value of --color or --progress. `automatic` enables the feature only on a terminal.
 enum class AutoMode : uint8_t { automatic, always, never };
+
+/// An escape sequence that is known when raftctl is compiled, and so cannot contain a user's bytes.
+struct TerminalControl {
+    consteval TerminalControl(const char* literal) : text(literal) {}
+    const char* text;
+};
 
 class Command;
 
@@ -79,6 +86,8 @@ void print_note(const Context& context, std::string_view line);
 void print_warning(const Context& context, std::string_view message);
 /// Prints a warning to standard error even with -q. Use this for a partial failure that the exit code does not show.
 void print_important_warning(const std::string& message);
+/// Prints `question` to standard error without a line break, even with -q.
+void print_prompt(std::string_view question);
 /// Adds the user's --cluster flag to each raftctl command in `hint` that accepts it, so that the commands work when
 /// pasted. Does the same for --endpoint, together with --credentials.
 std::string add_cluster_flag(const Context& context, const std::string& hint);
@@ -95,8 +104,10 @@ void print_verbose(const Context& context, std::string_view line);
 
 /// Writes all of `bytes` to standard output. Returns false if a write has failed. After an interrupt, a write fails if
 /// it takes more than a second. A broken pipe is not treated as an error, and the command should exit silently.
-/// finish_output() reports other write errors.
-bool write_stdout(std::string_view bytes);
+/// finish_output() reports other write errors. A terminal receives the result of escape_for_terminal().
+bool write_stdout(std::string_view bytes, Colors colors = Colors::escaped);
+/// Like write_stdout(), but a terminal interprets `sequence`, which therefore has to be a string literal.
+bool write_terminal_control(TerminalControl sequence);
 /// Writes `object`, with its schema version, to standard output as one line. Returns false if the write
 /// fails.
 bool print_json(const Json& object);

@@ -314,14 +314,24 @@ const Command* Command::find_subcommand(const std::string& name) const {
     return nullptr;
 }
 
+static bool has_flag_with_value(const Command& command, std::string_view word) {
+    return word.starts_with('-') && std::ranges::any_of(command.parameters(), [word](const Command::Parameter& flag) {
+               return flag.takes_value && std::ranges::count(flag.spellings, word) != 0;
+           });
+}
+
 const Command* Command::find_named_command(const std::string& words) {
     if (prepare_nested_run_) std::exchange(prepare_nested_run_, {})();
 
     const Command* command = this;
-    std::istringstream split(words);
-    for (std::string word; split >> word;) {
+    const std::vector<std::string_view> split = split_hint(words);
+    size_t first = 0;
+    while (first < split.size() && has_flag_with_value(*this, split[first])) first += 2;  // global flags may come first
+
+    for (size_t i = first; i < split.size(); ++i) {
+        const std::string word(split[i]);
         // In a hint, punctuation may directly follow the command's name.
-        const Command* next = command->find_subcommand(word.substr(0, word.find_first_of(";,)")));
+        const Command* next = command->find_subcommand(word.substr(0, word.find_first_of(";,).:`")));
         if (next == nullptr) break;
         command = next;
     }
@@ -359,6 +369,10 @@ std::vector<Command::Parameter> Command::parameters() const {
                           option->get_description()});
     }
     return result;
+}
+
+bool Command::takes_value(const std::string& word) const {
+    return has_flag_with_value(*this, word) || has_flag_with_value(selected(), word);
 }
 
 std::string Command::suggest(const std::string& word, const Command& program) const {

@@ -153,6 +153,9 @@ public:
 
     /// Returns the command line that prints the help of the command that run() has selected.
     std::string help_command() const { return selected().path() + " --help"; }
+    /// Returns true if `word` is a flag of the command that run() has selected, or a global one, and the next word is
+    /// its value. Call this only on the root command.
+    bool takes_value(const std::string& word) const;
     /// Parses `args` (the words after `raftctl`), runs the selected command and returns its exit code.
     /// Reports a usage error, with a suggestion if possible, if `args` is invalid. Commands may call this to
     /// run other commands, as `restart` does with `stop` and `start`.

@@ -60,6 +60,7 @@ ExitCode Report::print(const Context& context) const {
         if (!is_text && part.formats == Formats::text) continue;
         switch (part.kind) {
             case Kind::data: write_stdout(part.text); break;
+            case Kind::colored: write_stdout(part.text, Colors::kept); break;
             case Kind::text: write_text(part.text); break;
             case Kind::summary: write_summary(context, part.text); break;
             case Kind::note: print_note(context, part.text); break;

@@ -58,8 +58,10 @@ public:
     /// Makes -o jsonl print `lines` instead of the JSON document. Call this after set_json().
     Report& set_json_lines(const std::vector<Json>& lines);
 
-    /// Adds `bytes` to the text, unchanged. Use this for data, and for tables, whose cells are already escaped.
+    /// Adds `bytes` to the text. A pipe or a file receives them unchanged. Use this for data, and for tables.
     Report& data(std::string bytes) { return add(Kind::data, std::move(bytes)); }
+    /// Like data(), for text that view::colorize() may have colored.
+    Report& colored(std::string text) { return add(Kind::colored, std::move(text)); }
     /// Adds `text`, in which unprintable characters other than line breaks are escaped.
     Report& text(std::string text) { return add(Kind::text, std::move(text)); }
     /// Formats a line and adds it with text().
@@ -79,6 +81,8 @@ public:
 
     /// Makes the command end with `failure` after it has printed its result. The JSON output remains one document.
     Report& fail(Error failure, Formats formats = Formats::text);
+    /// Calls fail() for all formats if `result` is an error.
+    Report& fail_unless(const Result<void>& result) { return result ? *this : fail(result.error(), Formats::all); }
     /// Makes the command end with `failure` and its cause if standard output does not accept the result, even because
     /// of a closed pipe. Use this for a result that cannot be requested again.
     Report& fail_if_unwritten(Error failure);
@@ -90,7 +94,7 @@ public:
     ExitCode print(const Context& context) const;
 
 private:
-    enum class Kind : uint8_t { data, text, summary, note, warning, hint, detail };
+    enum class Kind : uint8_t { data, colored, text, summary, note, warning, hint, detail };
     struct Part {
         Kind kind;
         std::string text;

@@ -22,11 +22,11 @@ AlternateScreen::AlternateScreen() {
     raw_mode.c_cc[VSUSP] = _POSIX_VDISABLE;  // Ctrl-Z would leave the shell with a hidden cursor
     if (has_keyboard_) ::tcsetattr(STDIN_FILENO, TCSANOW, &raw_mode);
 
-    write_stdout("\x1b[?1049h\x1b[?25l");
+    write_terminal_control("\x1b[?1049h\x1b[?25l");
 }
 
 AlternateScreen::~AlternateScreen() {
-    write_stdout("\x1b[?25h\x1b[?1049l");
+    write_terminal_control("\x1b[?25h\x1b[?1049l");
     if (has_keyboard_) ::tcsetattr(STDIN_FILENO, TCSAFLUSH, &saved_termios_);
 }
 

@@ -6,7 +6,7 @@
 #include <string>
 
 #include "base/format.h"
-#include "cli/framework/command.h"
+#include "cli/framework/flags.h"
 #include "client/asio_runner.h"
 #include "client/types.h"
 #include "raftd/client.h"
@@ -39,8 +39,8 @@ inline Context with_resolved_location(Context context, const std::string& text, 
     context.resolved_arguments = context.arguments;
     std::vector<std::string>& words = context.resolved_arguments;
     for (size_t i = words.size(); i-- > 1;) {
-        // A topic can have the name of a location, such as `end`.
-        if (words[i - 1] == "--topic") continue;
+        // The value of another flag can be the same word, as in `--topic end` or `--timeout 5s`.
+        if (words[i - 1] != "--before" && context.raftctl->takes_value(words[i - 1])) continue;
         if (words[i] != text && words[i] != "--before=" + text) continue;
 
         words[i] = fmt::format("{}{}", words[i] == text ? "" : "--before=", position);

@@ -323,6 +323,16 @@ def survey(tree):
                 yield path, number, found.group(0)
 
 
+@rule("terminal", "raftctl prints only through cli/framework/command.h, which escapes what a terminal receives",
+      {"cli/commands/a.cpp": "// A.\nvoid f() { std::cerr << name; }\n"})
+def terminal(tree):
+    pattern = re.compile(r"std::(?:cout|cerr|clog)\b|\b(?:fmt::print|f?printf|f?puts)\(|\(STD(?:OUT|ERR)_FILENO, ")
+    for path, text in tree.matching("cli/*.cpp", "cli/*.h", "view/*.cpp"):
+        for number, line in enumerate([] if path.startswith("cli/framework/") else text.splitlines(), 1):
+            if (found := pattern.search(line)) and "dup2(" not in line:
+                yield path, number, found.group(0)
+
+
 # These print for as long as they run, or run other commands.
 STREAMING_COMMANDS = ("append", "debug_bundle", "debug_wal", "events", "logs", "run", "status", "tail", "top")
 

@@ -2,6 +2,9 @@
 
 #include <gtest/gtest.h>
 
+#include "base/log.h"
+#include "base/random.h"
+#include "cli/framework/flags.h"
 #include "cli/local/exit_reason.h"
 #include "io/asio/log_file.h"
 
@@ -90,15 +93,69 @@ TEST(Text, QuotesShellWords) {
 
 // Otherwise, a pasted hint would act on the cluster in the working directory.
 TEST(Hints, RepeatTheClusterFlag) {
+    Command raftctl("raftctl");
+    for (const char* name : {"stop", "destroy", "cursor", "start", "status", "tail", "append"})
+        raftctl.add_subcommand({.name = name});
     Context context;
+    context.raftctl = &raftctl;
     context.cluster = "/c";
+    raftctl.add_string("--credentials DIR", context.credentials, "");
     const std::pair<const char*, const char*> cases[] = {
         {"raftctl stop && raftctl destroy", "raftctl --cluster /c stop && raftctl --cluster /c destroy"},
         {"raftctl cursor set etcd 2", "raftctl --cluster /c cursor set etcd 2"},  // the name ends like `cd`
         {"cd new && raftctl start", "cd new && raftctl start"},
         {"raftctl --cluster /other status", "raftctl --cluster /other status"},
+        {"raftctl status --cluster=/other", "raftctl status --cluster=/other"},
+        {"raftctl tail --topic web--cluster", "raftctl --cluster /c tail --topic web--cluster"},
+        {"raftctl tail --key 'a --endpoint b'", "raftctl --cluster /c tail --key 'a --endpoint b'"},
+        {"raftctl tail --key='run raftctl stop'", "raftctl --cluster /c tail --key='run raftctl stop'"},
+        {"raftctl append -- --cluster raftctl stop", "raftctl --cluster /c append -- --cluster raftctl stop"},
+        {"raftctl tail --topic raftctl --from 1", "raftctl --cluster /c tail --topic raftctl --from 1"},
+        {"upgrade raftctl to a later version", "upgrade raftctl to a later version"},
+        {"n1's log (raftctl tail) or n2's", "n1's log (raftctl --cluster /c tail) or n2's"},
+        {"raftctl --credentials 'a b' status", "raftctl --cluster /c --credentials 'a b' status"},
     };
     for (const auto& [hint, expected] : cases) EXPECT_EQ(add_cluster_flag(context, hint), expected);
+}
+
+TEST(Hints, QuotedWordsStayWhole) {
+    Random random(1);
+    for (int i = 0; i < 2000; ++i) {
+        constexpr std::string_view kCharacters = "a '\"\\$=\n\x1b";
+        std::vector<std::string> words(3);
+        for (std::string& word : words)
+            for (uint64_t size = random.below(6); size > 0; --size)
+                word += kCharacters[random.below(kCharacters.size())];
+
+        const std::string hint = "n1's remedy: " + shell_join(words);
+        const std::vector<std::string_view> split = split_hint(hint);
+        ASSERT_EQ(split.size(), 5u) << hint;
+        for (size_t at = 0; at < words.size(); ++at) ASSERT_EQ(split[at + 2], shell_quote(words[at])) << hint;
+    }
+}
+
+TEST(Hints, OnlyThePlaceholderBecomesTheMemberName) {
+    EXPECT_EQ(substitute_member_name("cat NAME/raftd.pid; raftctl start NAME, or NAME", "n1"),
+              "cat n1/raftd.pid; raftctl start n1, or n1");
+    const std::string others = "set RAFTD_NAME, and chown /srv/NAME/data NAMES 'my NAME dir'";
+    EXPECT_EQ(substitute_member_name(others, "n1"), others);
+}
+
+TEST(Printable, TerminalGetsTextButNoControls) {
+    const auto shown = [](std::string_view text) { return escape_for_terminal(text, Colors::escaped); };
+    // Persian with a non-joiner, joined emoji, and Hebrew with a directional mark.
+    const std::string text = "\u0645\u06cc\u200c\u0631\u0648\u0645\t\U0001f469\u200d\U0001f4bb \u05d0\u200f!\u202f\n";
+    EXPECT_EQ(shown(text), text);
+    EXPECT_EQ(shown("\x1b[31m\r\a\x7f\xc2\x9b\xe2\x80"), R"(\x1b[31m\x0d\x07\x7f\xc2\x9b\xe2\x80)");
+    EXPECT_EQ(escape_for_terminal(colorize("down", Highlight::error) + "\x1b[2J", Colors::kept),
+              colorize("down", Highlight::error) + "\\x1b[2J");
+
+    // The override and the isolate are built from bytes, because compilers warn of them in a literal.
+    const std::string reversed{'\xe2', '\x80', '\xae', 'a', '\xe2', '\x81', '\xa7'};
+    EXPECT_EQ(shown(reversed), "\\u202ea\\u2067");
+    EXPECT_EQ(shell_quote(reversed), R"($'\xe2\x80\xaea\xe2\x81\xa7')");
+    const LogRecord record{.event = "e", .fields = {{"name", reversed}}};
+    EXPECT_EQ(record.event_text(), R"(e name="\xe2\x80\xaea\xe2\x81\xa7")");
 }
 
 // `start` and `why` show the daemon's exit reason and hint, but never those of an earlier run.
