@@ -69,14 +69,15 @@ void print_kafka_warnings(const Context& context, const ClusterView& view) {
         print_warning(context, problem.message + "; " + problem.hint);
 }
 
-void reconcile_gateways(const Context& context, LocatedCluster cluster, const std::vector<std::string>& names) {
+Result<void> reconcile_gateways(const Context& context, LocatedCluster cluster, const std::vector<std::string>& names) {
     auto spec = reload_cluster_spec(cluster);
-    if (!spec) return;
+    if (!spec) return {};
     cluster.spec = std::move(*spec);
 
     const GatewayAddresses started = adjust_gateways(context, cluster, names);
     if (!started.urls.empty() || !names.empty()) wait_for_gateways(context, cluster, names);
     print_gateway_addresses(context, cluster, started);
+    return check_gateways_match(cluster, names, started.failed);
 }
 
 std::vector<conf::MemberSpec> discover_gateways(const LocatedCluster& cluster, std::vector<conf::MemberSpec> members) {

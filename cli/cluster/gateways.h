@@ -18,8 +18,8 @@ void wait_for_kafka(const Context& context, const LocatedCluster& cluster);
 /// Prints a warning for each problem that affects Kafka clients.
 void print_kafka_warnings(const Context& context, const ClusterView& view);
 /// Starts, moves or stops the gateways of the named running members (of all, if `names` is empty) to match
-/// the current contents of cluster.toml.
-void reconcile_gateways(const Context& context, LocatedCluster cluster, const std::vector<std::string>& names);
+/// the current contents of cluster.toml. Fails like check_gateways_match().
+Result<void> reconcile_gateways(const Context& context, LocatedCluster cluster, const std::vector<std::string>& names);
 
 /// Probes the default gateway address of each remote member in `members` that has no `http` in cluster.toml.
 /// Returns the members whose gateway responded, with `http` set to that address.

@@ -57,9 +57,15 @@ void add_gateway_changes(DesiredState& desired, const conf::ListenerKey& key) {
             actual = actual_listener_address(*local, key);
         }
 
-        if (actual != target)
-            desired.edit.gateway_changes.push_back(
-                fmt::format("~ {}: {} {} -> {}", member.name, key.name, actual, target));
+        if (actual == target) continue;
+        desired.edit.gateway_changes.push_back(fmt::format("~ {}: {} {} -> {}", member.name, key.name, actual, target));
+
+        // "off" is a decision, whereas a missing key may be an oversight. The Kafka listener is part of the gateway.
+        const bool is_http = key.address == conf::kHttpKey.address;
+        if ((member.*key.address).empty() && (is_http || conf::has_gateway(member)))
+            desired.edit.implied_losses.push_back(fmt::format("turn off the {} of {}, whose block has no `{}`",
+                                                              is_http ? "gateway" : "Kafka listener", member.name,
+                                                              key.name));
     }
 }
 

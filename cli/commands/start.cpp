@@ -358,22 +358,6 @@ void start_gateways_of_survivors(const Context& context, const PreparedStart& st
         print_gateway_addresses(context, start.survey.cluster, start_planned_gateways(context, start, names));
 }
 
-/// Makes `report` fail if the gateway of a selected member has not started, or has exited since.
-Report fail_if_gateway_is_down(Report report, const PreparedStart& start, const GatewayAddresses& gateways,
-                               StartWait wait_mode) {
-    for (const LocalMember& member : start.plan.members) {
-        if (!conf::has_gateway(member.spec)) continue;
-        // A running gateway may be waiting for its address.
-        const bool is_ready =
-            wait_mode == StartWait::none || std::ranges::count(gateways.members, member.spec.name) != 0;
-        if (is_ready && is_gateway_running(member)) continue;
-        return report.fail(
-            error(Errc::degraded, member.spec.name + " is running, but its gateway is down", "raftctl why"),
-            Formats::all);
-    }
-    return report;
-}
-
 /// Waits for the launched daemons as long as `wait_mode` asks. Returns the last view of the cluster, if there was one.
 Result<std::optional<ClusterView>> wait_for_daemons(const Context& context, PreparedStart& start,
                                                     std::vector<LaunchedProcess>& launched, StartWait wait_mode) {
@@ -474,8 +458,9 @@ Result<Report> run_start(const Context& context, const StartOptions& options) {
     // With --wait none, there is no view of the cluster, and the command does not wait for the gateways either.
     if (!view) {
         print_gateway_addresses(context, cluster, gateways);
-        return fail_if_gateway_is_down(Report(started_to_json(start, launched, nullptr, gateways)), start, gateways,
-                                       options.wait);
+        Report report(started_to_json(start, launched, nullptr, gateways));
+        // A running gateway may be waiting for its address.
+        return report.fail_unless(check_gateways_match(cluster, options.nodes, {}));
     }
 
     // Wait for the gateways to register, because only then do they open their Kafka ports. If no local gateway is
@@ -492,7 +477,7 @@ Result<Report> run_start(const Context& context, const StartOptions& options) {
 
     Report report(started_to_json(start, launched, &*view, gateways));
     if (!conf::has_config_index(*cluster.spec)) report.hint(cluster_file_hint(cluster, *view));
-    return fail_if_gateway_is_down(std::move(report), start, gateways, options.wait);
+    return report.fail_unless(check_gateways_match(cluster, options.nodes, gateways.failed));
 }
 
 void add_start(Command& raftctl) {

@@ -227,7 +227,10 @@ GatewayAddresses start_gateways(const Context& context, const LocatedCluster& cl
         if (!conf::has_gateway(member.spec)) continue;
 
         if (!is_gateway_serving(cluster, member) && !wait_for_systemd_gateway(cluster, member)) {
-            if (!warn_if_failed(context, member, start_gateway(context, cluster, member))) continue;
+            if (!warn_if_failed(context, member, start_gateway(context, cluster, member))) {
+                addresses.failed.push_back(member.spec.name);
+                continue;
+            }
             if (std::ranges::find(running, member.spec.name) != running.end())
                 print_note(context, "started the gateway for " + member.spec.name);
         }
@@ -258,15 +261,33 @@ GatewayAddresses adjust_gateways(const Context& context, const LocatedCluster& c
     GatewayAddresses started;
     for (const LocalMember& member : local_members_named(cluster, names)) {
         if (!is_member_running(member)) continue;
-        if (conf::has_gateway(member.spec)) {
-            if (!is_gateway_serving(cluster, member) &&
-                warn_if_failed(context, member, start_gateway(context, cluster, member)))
-                add_addresses(member, started);
-        } else if (is_gateway_running(member) && warn_if_failed(context, member, stop_gateways(context, {member}))) {
+        const bool is_wanted = conf::has_gateway(member.spec);
+        if (is_wanted ? is_gateway_serving(cluster, member) : !is_gateway_running(member)) continue;
+
+        const bool is_changed = is_wanted ? warn_if_failed(context, member, start_gateway(context, cluster, member))
+                                          : warn_if_failed(context, member, stop_gateways(context, {member}));
+        if (!is_changed)
+            started.failed.push_back(member.spec.name);
+        else if (is_wanted)
+            add_addresses(member, started);
+        else
             print_note(context, "stopped the gateway for " + member.spec.name);
-        }
     }
     return started;
+}
+
+Result<void> check_gateways_match(const LocatedCluster& cluster, const std::vector<std::string>& names,
+                                  const std::vector<std::string>& failed) {
+    for (const LocalMember& member : local_members_named(cluster, names)) {
+        const std::string& name = member.spec.name;
+        const bool has_failed = std::ranges::count(failed, name) != 0;
+        if (!conf::has_gateway(member.spec)) {
+            if (has_failed) return error(Errc::degraded, "the gateway of " + name + " is still running", "raftctl why");
+        } else if (has_failed || (is_member_running(member) && !is_gateway_running(member))) {
+            return error(Errc::degraded, name + " is running, but its gateway is down", "raftctl why");
+        }
+    }
+    return {};
 }
 
 Result<std::vector<std::string>> stop_gateways(const Context& context, const std::vector<LocalMember>& members,

@@ -14,6 +14,7 @@ struct GatewayAddresses {
     std::vector<std::string> members;  // the names of the gateways' members
     std::vector<std::string> urls;
     std::vector<std::string> kafka_brokers;  // HOST:PORT
+    std::vector<std::string> failed;         // the members whose gateway could not be started or stopped
 };
 
 /// The timeout of one gateway health check.
@@ -21,14 +22,18 @@ inline constexpr Duration kGatewayCheckTimeout = seconds(2);
 
 /// Starts the gateways of the named local members (of all local members if `names` is empty), and restarts
 /// any gateway that is not serving as configured. Returns the addresses of the gateways that are serving. A
-/// failure only prints a warning. Prints a note for each gateway that is started for a member listed in
-/// `running`.
+/// failure prints its cause and is left to check_gateways_match(). Prints a note for each gateway that is started for a
+/// member listed in `running`.
 GatewayAddresses start_gateways(const Context& context, const LocatedCluster& cluster,
                                 const std::vector<std::string>& names, const std::vector<std::string>& running);
 /// Starts, moves or stops the gateways of the named running members (of all, if `names` is empty) to match `cluster`.
-/// Returns the addresses of the gateways that it has started. A failure only prints a warning.
+/// Returns the addresses of the gateways that it has started. Treats a failure like start_gateways().
 GatewayAddresses adjust_gateways(const Context& context, const LocatedCluster& cluster,
                                  const std::vector<std::string>& names);
+/// Fails with Errc::degraded if one of the named running members (of all, if `names` is empty) is in `failed`, or
+/// should have a gateway and has none. Every command that starts gateways ends with this check.
+Result<void> check_gateways_match(const LocatedCluster& cluster, const std::vector<std::string>& names,
+                                  const std::vector<std::string>& failed);
 /// Prints one note with the URLs and one with the Kafka brokers, omitting a list that is empty. The notes name
 /// the members unless they cover all gateways in `cluster.spec`.
 void print_gateway_addresses(const Context& context, const LocatedCluster& cluster, const GatewayAddresses& addresses);

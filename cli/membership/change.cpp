@@ -62,7 +62,10 @@ public:
         }
 
         find_impairments();
-        if (auto end = confirm(context_, cluster_, options_.confirm, describe_loss())) return *end;
+        std::vector<std::string> losses = edit_.implied_losses;
+        if (std::string loss = describe_loss(); !loss.empty()) losses.push_back(std::move(loss));
+        if (auto end = confirm(context_, cluster_, options_.confirm, fmt::to_string(fmt::join(losses, ", "))))
+            return *end;
 
         if (!options_.other_file.empty()) adopt_other_file();
         const std::string text_before = read_generated_file();
@@ -74,9 +77,7 @@ public:
         if (!is_changed) return abandon(is_changed.error());
         if (!*is_changed) return Report();
         const Result<void> revoked = revoke_gateway_keys(context_, cluster_, edit_, former_keys);
-        Report report = finish();
-        if (!revoked) report.fail(revoked.error(), Formats::all);
-        return report;
+        return finish().fail_unless(revoked);
     }
 
 private:
@@ -559,6 +560,13 @@ private:
         if (!warning.empty()) print_warning(context_, "with " + warning);
     }
 
+    /// Returns true if the change has restarted `member` and its gateway on this machine, to give it a new address.
+    bool was_restarted(const conf::MemberSpec& member) const {
+        const pb::MemberInfo* old = find_by_id(base_, member.id);
+        const bool has_moved = old != nullptr && (old->peer() != member.peer || old->client() != member.client);
+        return has_moved && find_local_member(cluster_, member.name).has_value();
+    }
+
     /// Makes the local processes match the new membership.
     Report finish() const {
         warn_of_few_voters();
@@ -572,10 +580,10 @@ private:
         // edit.
         std::vector<std::string> names;
         for (const conf::MemberSpec& member : edit_.upserts)
-            if (!member.http.empty() || !member.kafka.empty()) names.push_back(member.name);
-        if (options_.show_plan || !names.empty())
-            reconcile_gateways(context_, cluster_, options_.show_plan ? std::vector<std::string>() : names);
-        return report;
+            if (!member.http.empty() || !member.kafka.empty() || was_restarted(member)) names.push_back(member.name);
+        if (options_.show_plan) names.clear();
+        if (!options_.show_plan && names.empty()) return report;
+        return report.fail_unless(reconcile_gateways(context_, cluster_, names));
     }
 
     const Context& context_;

@@ -24,6 +24,8 @@ struct MemberEdit {
     std::vector<std::string> gateway_changes = {};
     /// False if the edit comes from a file without `config_index`, which may be outdated without anyone knowing.
     bool has_base = true;
+    /// What the edit turns off only because its file omits a key, as phrases for the confirmation prompt.
+    std::vector<std::string> implied_losses = {};
     bool empty() const { return upserts.empty() && removals.empty(); }
 };
 

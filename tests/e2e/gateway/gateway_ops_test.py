@@ -150,7 +150,8 @@ class Changes(unittest.TestCase):
 
             replace_in_file(cluster.dir / "cluster.toml", f'kafka = "{spare}"\n', "")
             self.assertEqual(cluster.run("member", "diff", check=8).stdout, f"~ n2: kafka {spare} -> off\n")
-            cluster.run("member", "apply")
+            self.assertIn("turn off the Kafka listener of n2", cluster.run("member", "apply", check=2).stderr)
+            cluster.run("member", "apply", "--yes")
             self.assertFalse(is_listening(spare))
 
             cluster.run("member", "set", "n1", "--http", "off")

@@ -282,7 +282,7 @@ class Lifecycle(unittest.TestCase):
             self.assertFalse(cluster.alive("n2"))
             pid = Gateway(cluster).pid()
             file.write_text(text.replace(f'http = "{gateway.address}"\n', ""))
-            cluster.run("member", "apply")
+            cluster.run("member", "apply", "--yes")
             until(lambda: not running(pid), "the gateway that was removed from cluster.toml to exit")
 
     def test_exits_when_directory_is_removed(self):

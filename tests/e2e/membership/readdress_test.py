@@ -171,7 +171,7 @@ class Readdress(unittest.TestCase):
             with occupy(tomllib.loads((cluster.dir / "cluster.toml").read_text())["member"][0]["http"]):
                 cluster.run("start", check=10)
                 new = shifted(members(cluster)["n1"]["peer"], 30)
-                done = cluster.run("member", "set", "n1", "--peer", new)
+                done = cluster.run("member", "set", "n1", "--peer", new, check=10)
             self.assertIn("its gateway is down", done.stderr)
             self.assertEqual(members(cluster)["n1"]["peer"], new)
 
