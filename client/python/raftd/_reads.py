@@ -239,7 +239,8 @@ class ReadMethods:
         stop = options.to if isinstance(options.to, int) else math.inf
         if options.follow:
             return topic, number or start, stop
-        if isinstance(start, int) and stop < start <= newest:  # The range is empty, but its start must be available.
+        # The start of an empty range must be available, except that a pattern reports only losses within the range.
+        if isinstance(start, int) and stop < start <= newest and not is_pattern(topic):
             self._look_up(lambda locator: locator.check_start(start, topic, options.query), False, options.timeout)
         if number and options.last is None and isinstance(options.to, str):
             newest = self._look_up(lambda locator: locator.find_end_of_time(str(options.to), topic, newest), False,

@@ -30,13 +30,14 @@ struct Request {
         return std::chrono::seconds(std::stoll(text(name)));
     }
 
-    /// Parses a number, `first`, `end`, or `@` and a Unix time in seconds.
+    /// Parses a number, `first`, `end`, `-1h`, or `@` and a Unix time in seconds.
     std::optional<Location> location(const std::string& name) const {
         if (!has(name)) return std::nullopt;
 
         const std::string& value = text(name);
         if (value == "first") return Location::first();
         if (value == "end") return Location::end();
+        if (value == "-1h") return Location::time(std::chrono::system_clock::now() - std::chrono::hours(1));
         if (value.starts_with('@')) return Location::unix_ms(std::stoull(value.substr(1)) * 1000);
         const bool is_position = scope().is_topic() && !has("key");
         return is_position ? Location::position(std::stoull(value)) : Location::lsn(std::stoull(value));
