@@ -56,8 +56,8 @@ TEST_F(GatewayReads, ReadWithOnlyAnEndStartsAtTheFirstRecord) {
 }
 
 TEST_F(GatewayReads, RejectsConflictingParameters) {
-    for (const char* query : {"from=1&last=2", "from=-1h&to=-2h", "to=3&follow", "to=3&last=2&follow",
-                              "from=1&to=end&follow", "from=1&max_lag=1s"})
+    for (const char* query : {"from=1&last=2", "from=@2002-01-01T00:00Z&to=@2001-01-01T00:00Z", "to=3&follow",
+                              "to=3&last=2&follow", "from=1&to=end&follow", "from=1&max_lag=1s"})
         EXPECT_EQ(get(std::string("/v1/records?") + query).status, 400) << query;
 }
 
