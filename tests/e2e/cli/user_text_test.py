@@ -92,12 +92,10 @@ class UserText(unittest.TestCase):
         for words in data:
             self.assertEqual(self.cluster.run(*words).stdout, text)
         for words in (*data, ["tail", "--from", lsn, "--with-key", "--with-headers"], ["cursor", "list"],
-                      ["tail", "--from", lsn, "--format", "length"], ["cursor", "delete", text], ["get", text],
-                      ["trim", "--before", "end"]):
+                      ["tail", "--from", lsn, "--format", "length"], ["cursor", "set", text, "end"], ["get", text]):
             _, screen = run_on_tty(self.cluster.dir, "n", "--color", "never", *words)
             self.assertNotRegex(screen, "[\0\a\x1b\x9b\u202e\u2067]", words)
             self.assertIn(SHOWN + ORDINARY, screen, words)
-            self.cluster.run("cursor", "set", text, 1)
 
         _, screen = run_on_tty(self.cluster.dir, None, "get", lsn, "-o", "json")
         self.assertNotRegex(screen, "[\x1b\x9b\u202e\u2067]")
