@@ -69,7 +69,7 @@ class CheckedClient:
         [operation] = [operation for known_method, template, operation in self.operations()
                        if known_method == method and re.fullmatch(re.sub(r"\{\w+\}", "[^/]+", template), path)]
         assert set(urllib.parse.parse_qs(query, True)) <= {parameter["name"] for parameter in operation["parameters"]}
-        assert {name for name in headers or {} if name not in ("Accept", "Host")} <= {
+        assert set(headers or {}) - {"Accept", "Content-Length", "Host"} <= {
             parameter["name"] for parameter in operation["parameters"] if parameter["in"] == "header"}, headers
         assert (body is not None) <= ("requestBody" in operation), target
         described = operation["responses"][str(status)]
@@ -264,7 +264,7 @@ class OpenApi(unittest.TestCase):
         self.assertEqual(client.call("GET", "/v1/records?topic=table")[0].headers["Raftd-Last-Position"], "2")
         client.call("GET", "/v1/records/1?topic=table")
         client.call("GET", "/v1/records/1?topic=table&format=jsonl")
-        client.call("POST", "/v1/records?topic=table&record_key=k", b"once", {"Idempotency-Key": "order-1"})
+        client.call("POST", "/v1/records?topic=once", b"once", {"Idempotency-Key": "order-1"})
         self.assertEqual(client.call("GET", "/v1/topics/table")[1]["policy"]["tombstone_age_ms"], 3_600_000)
 
     def call_status_routes(self, client):

@@ -63,7 +63,7 @@ class AdminGateway(unittest.TestCase):
             self.assertEqual(status("PUT", "new?lsn=1&hold"), 403)
 
             cursors = json.loads(cluster.run("cursor", "list", "-o", "json").stdout)["cursors"]
-            self.assertEqual({cursor["name"]: (cursor["next_lsn"], cursor["hold"]) for cursor in cursors},
+            self.assertEqual({cursor["name"]: (cursor["lsn"], cursor["hold"]) for cursor in cursors},
                              {"backup": (2, True), "n1": (2, True), "shop": (3, True)})
 
 
@@ -125,12 +125,15 @@ class Users(unittest.TestCase):
 
         with Cluster(1, start=False) as cluster:
             for prefix, expected in ([], "add (the|your) user"), (in_namespace, "^connect from the same system"):
-                cluster.run("restart", prefix=prefix)
-                self.assertRegex(json.loads(request(STRANGER, READ)[1])["error"]["hint"], expected)
+                cluster.run("start", prefix=prefix)
+                with self.subTest("HTTP", prefix=prefix):
+                    self.assertRegex(json.loads(request(STRANGER, READ)[1])["error"]["hint"], expected)
                 for words in ["append", "x"], ["status"], ["why"], ["member", "list"]:
                     done = raftctl(*words, "--endpoint", f"127.0.0.1:{CLIENT}", cwd="/", prefix=run_as(STRANGER),
                                    check=False)
-                    self.assertRegex((done.stdout + done.stderr).partition("hint: ")[2], expected, words)
+                    with self.subTest(words[0], prefix=prefix):
+                        self.assertRegex((done.stdout + done.stderr).partition("hint: ")[2], expected)
+                cluster.run("stop")
 
 
 @long_tier

@@ -142,7 +142,7 @@ class Listeners(LocalUsersTest):
     def test_only_the_user_decides_on_ipv6_and_wildcard_listeners(self):
         def dialed_cluster(host):
             cluster = Cluster(2, start=False, gateways=0)
-            cluster.layout = lambda: [f"--member=n{index + 1}={host}:{PEER + index}" for index in range(2)]
+            cluster.layout = lambda: ["--member", f"n1={host}:{PEER}", "--member", f"n2={host}:{PEER + 1}"]
             return cluster
 
         for host, listeners in ("[::1]", ["::1", "::"]), ("127.0.0.1", ["::", "0.0.0.0"]):

@@ -92,11 +92,12 @@ class WithoutNetlink(unittest.TestCase):
         users = [FRIEND, STRANGER] * 100
         suspend(gateway)
         connections = [self.enterContext(connect_as(user, HTTP)) for user in users]
+        for connection in connections:
+            connection.sendall(GET)
         before, table_bytes = bytes_read_by(gateway), bytes_of_socket_table()
         os.kill(gateway, signal.SIGCONT)
 
         for user, connection in zip(users, connections, strict=True):
-            connection.sendall(GET)
             self.assertEqual(status_of(connection), 200 if user == FRIEND else 403)
         self.assertLess(bytes_read_by(gateway) - before, len(users) // 5 * table_bytes)
 
