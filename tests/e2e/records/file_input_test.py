@@ -153,10 +153,11 @@ class FileInput(unittest.TestCase):
     def test_a_key_field_leaves_the_line_unchanged(self):
         lines = [' {"id": 9007199254740993, "n": 1.10}\r', '{"key":"k","data":"d","id":"\\u00e9"}']
         self.file.write_bytes(BOM + "\n\r\n".join(lines).encode())
-        for flags in ("--header", "h=1"), ("--producer", "field"), ("--id", "field"):
-            self.append("--key-field", "id", *flags)
-            self.assertEqual([(record["key"], record["data"], "headers" in record) for record in self.records()],
-                             [(key, line, "h=1" in flags) for key, line in zip(["9007199254740993", "é"], lines)])
+        header = {"name": "h", "value": "1"}
+        for flags in (), ("--producer", "field"), ("--id", "field"):
+            self.append("--key-field", "id", "--header", "h=1", *flags)
+            self.assertEqual([(found["key"], found["data"], header in found["headers"]) for found in self.records()],
+                             [("9007199254740993", lines[0], True), ("é", lines[1], True)])
 
         # An object that resembles a record is data, but a condition is never stored.
         self.cluster.run("append", "--key-field", "key", "--atomic", '{"key":"k","data":"d"}')
