@@ -29,6 +29,10 @@ raftd_add_library(raftd_view PCH raftd_proto_pch
     LINK raftd_proto raftd_conf fmt::fmt)
 target_link_libraries(raftd_view PRIVATE Boost::headers)
 target_compile_options(raftd_view PRIVATE ${RAFTD_COLD_OPTIONS})
+if(RAFTD_COLD_OPTIONS)
+    # An import parses each line of a file twice. A level above that of the precompiled header crashes GCC 12.
+    set_source_files_properties(key_field.cpp PROPERTIES COMPILE_OPTIONS -O1)
+endif()
 
 # The timeline page is opened as a local file, so it needs no Content-Security-Policy.
 raftd_read_page(timeline/page.html html)
