@@ -21,7 +21,7 @@ class PatternBounds(unittest.TestCase):
                 return [cursor["name"] for cursor in preview["overtaken_cursors"]]
 
             append(cluster, "order/1", 1)
-            with background(cluster, "tail", "-f", *ORDERS, "--cursor", "c", "--exec", "cat", "--to", 2) as consumer:
+            with background(cluster, "tail", "-f", *ORDERS, "--cursor", "c", "--exec", "cat", "--to", "2") as consumer:
                 until(lambda: position() == "2", "the first record")
                 append(cluster, "other", 2, 3)
                 self.assertEqual(consumer.wait(TIMEOUT), 0)

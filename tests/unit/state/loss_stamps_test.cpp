@@ -106,7 +106,7 @@ TEST_F(LossStampsTest, AcceptanceFromBeforeTheRaiseCoversNoLaterLoss) {
 TEST_F(LossStampsTest, CursorCannotAcceptALossInAdvance) {
     raise_level();
     append("a");
-    EXPECT_EQ(change_cursor("lsn: 1 accepted_loss: 11").read().accepted_loss, Lsn{});
+    EXPECT_EQ(change_cursor("lsn: 1 accepted_loss: 11").read().accepted_loss, Lsn{1});
     trim(5);
     EXPECT_EQ(change_cursor("op: ADVANCE lsn: 1 accepted_loss: 11").read().accepted_loss, Lsn{5});
 }

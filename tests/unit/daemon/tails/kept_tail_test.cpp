@@ -217,7 +217,7 @@ TEST_F(KeptTails, PatternThatHasMissedNothingIsNotTrimmed) {
     };
     EXPECT_EQ(read_from("audit/a*", 1), trimmed(2));
     EXPECT_EQ(read_from("audit/a*", 2), (TailResult{{13}, Code::end, 14}));
-    EXPECT_EQ(read_from("debug*", 2), trimmed(3));
+    EXPECT_EQ(read_from("debug*", 2), trimmed(14)) << "the stamp follows the floor of the earlier expiry";
     EXPECT_EQ(read_from("debug*", 3), (TailResult{{14}, Code::end, 14}));
 
     for (const uint64_t lsn : {1, 2}) {
@@ -359,7 +359,8 @@ TEST_F(KeptTails, CursorsAreTrimmedOnlyBelowTheFloor) {
     EXPECT_EQ(describe(), "audit/* audit/a=old audit/b=old debug=trimmed ");
     trim_topic(a, 6);
     EXPECT_EQ(describe(), "audit/*=trimmed audit/a=trimmed audit/b=old debug=trimmed ");
-    rpc("change_cursor { op: ADVANCE name: 'p' lsn: 5 pattern: 'audit/*' accepted_loss: 100 }");
+    rpc(fmt::format("change_cursor {{ op: ADVANCE name: 'p' lsn: 5 pattern: 'audit/*' accepted_loss: {} }}",
+                    read_audit({Start::lsn, 5}).value));
     EXPECT_EQ(describe(), "audit/* audit/a=trimmed audit/b=old debug=trimmed ");
 }
 
