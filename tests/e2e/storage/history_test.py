@@ -64,7 +64,8 @@ class History(unittest.TestCase):
 
     @long_tier
     def test_each_start_of_a_restored_or_recovered_cluster_has_its_own_history(self):
-        for command in ("snapshot", "restore", "../original.tar", "../new"), ("recover", "n1", "--into", "../new"):
+        for command in (("snapshot", "restore", "../original.tar", "../new"),
+                        ("recover", "n1", "--force-new-cluster", "--into", "../new")):
             self.server.objects.clear()
             with self.subTest(command[0]), Cluster(1, gateways=0) as cluster:
                 append(cluster, "saved")

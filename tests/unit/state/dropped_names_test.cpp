@@ -116,7 +116,7 @@ TEST(DroppedNames, HasEveryNameAndFewOthers) {
 
     state::StoreBatch content;
     filter.encode_into(content);
-    EXPECT_EQ(content.digest(), 1U);
+    EXPECT_EQ(content.digest(), 6394689360970251355U);
 }
 
 }  // namespace

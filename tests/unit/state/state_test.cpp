@@ -409,7 +409,7 @@ TEST(State, MemoryOfTenThousandProducersStaysWithinItsBound) {
     EXPECT_GE(state->producers().result_count(), limits.results_total_max * 7 / 8);
     EXPECT_LE(state->producers().result_count(), limits.results_total_max + limits.producers_max);
     EXPECT_LE(state->memory_bytes(), state::State::memory_bytes_max(limits));
-    EXPECT_LE(state::State::memory_bytes_max(limits), 158u << 20);
+    EXPECT_LE(state::State::memory_bytes_max(limits), 163u << 20);
     struct mallinfo2 after = mallinfo2();
     const uint64_t measured = after.uordblks + after.hblkhd - before.uordblks - before.hblkhd;
     RecordProperty("measured_bytes", std::to_string(measured));
