@@ -9,7 +9,7 @@
 import { Appender } from "./appends.js";
 import { Consumer } from "./consumer.js";
 import { checkFields, checkNumber, checkOptions, checkText, encodeAppend, toBytes, typeOf } from "./encode.js";
-import { Unknown, isRefused } from "./errors.js";
+import { Refused, Unknown, isRefused } from "./errors.js";
 import { Gateways, encodeQuery } from "./gateways.js";
 import { Reader, needsStart } from "./reader.js";
 import { throwIfAborted } from "./signals.js";
@@ -138,6 +138,20 @@ export class Log {
     checkOptions("resolve", options, []);
     if (!(unknown instanceof Unknown)) throw new TypeError("expected the Unknown with which append() has failed");
     return this.#appender.resolve(unknown, options.signal);
+  }
+
+  /** @type {api.Log["createTopic"]} */
+  async createTopic(name, options = {}) {
+    checkOptions("createTopic", options, ["partitions"]);
+    const path = `/v1/topics/${encodeURIComponent(checkSegment("the topic name", name))}`;
+    const partitions = options.partitions === undefined ? undefined : checkNumber("partitions", options.partitions);
+    const call = this.#gateways.startCall([options.signal, this.#lifetime.signal]);
+    try {
+      const { id } = await this.#gateways.request(call, { method: "PUT", path, query: { partitions } });
+      this.#topicIds.set(name, id);
+    } catch (error) {
+      throw call.isLost && error instanceof Refused ? new Unknown(error, "repeat the call") : error;
+    }
   }
 
   /** @type {api.Log["get"]} */

@@ -166,6 +166,17 @@ export class Log {
   resolve(unknown: Unknown, options?: { signal?: AbortSignal | undefined }): Promise<Committed>;
 
   /**
+   * Creates the topic `name` unless it exists. With `partitions`, also creates the missing ones among that many
+   * partitions. No other call creates a name that ends in `:NUMBER`. Adding partitions to an existing topic requires
+   * the admin permission, makes Kafka producers move keys, and makes the name alone ambiguous.
+   *
+   * @throws {Refused} The code is `bad_input`, `topic_limit`, or `conflict` if the topic has more partitions.
+   * @throws {Unknown} The topic may have been created. The call is safe to repeat.
+   */
+  createTopic(name: string,
+    options?: { partitions?: number | undefined, signal?: AbortSignal | undefined }): Promise<void>;
+
+  /**
    * Returns the record at a location, or the last one for `end`. With `key`, the record at `end` is the key's value,
    * and its `lsn` is the key's version. Returns null if the key has no value, or if compaction has removed the record.
    *

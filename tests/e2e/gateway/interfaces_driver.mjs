@@ -22,6 +22,10 @@ const operations = {
     const condition = expect === undefined ? {} : { expectKeyLsn: expect };
     return ["ok", (await log.append(data, { ...options, ...condition })).firstLsn];
   },
+  async create_topic({ topic, ...options }) {
+    await log.createTopic(topic, options);
+    return ["ok"];
+  },
   async get({ at, ...options }) {
     const record = await log.get(at, options);
     return record ? ["ok", record.text()] : ["not_found"];

@@ -35,10 +35,10 @@ TRIMMED = "(trimmed)"
 
 # The operations for which a library has no method. Their rows do not apply to it.
 CPP_LACKS = ("get",)
-JAVASCRIPT_LACKS = ("create_topic", "cursor", "delete_checkpoint", "delete_cursor", "delete_rule", "delete_topic",
+JAVASCRIPT_LACKS = ("cursor", "delete_checkpoint", "delete_cursor", "delete_rule", "delete_topic",
                     "erase", "load_checkpoint", "put_checkpoint", "set_cursor", "set_policy", "set_rule", "topic",
                     "topics", "trim")
-JAVASCRIPT_METHODS = {"append", "close", "cluster", "constructor", "consume", "get", "resolve", "tail"}
+JAVASCRIPT_METHODS = {"append", "close", "cluster", "constructor", "consume", "createTopic", "get", "resolve", "tail"}
 
 
 def ok(*words: object) -> str:

@@ -47,14 +47,17 @@ test("changes have the outcomes of lost_attempts.txt", async () => {
   const setCursor = () => putCursor(gateways, gateways.startCall(), "/v1/cursors/c", { lsn: 1 });
   // An append with an ID is repeatable in the same way as the creation of a topic. The client has no other changes.
   const appendWithId = () => connect(GATEWAY).append("x", { id: "1" });
-  const changes = { set_cursor: setCursor, swap_cursor: setCursor, create_topic: appendWithId };
+  const createTopic = () => connect(GATEWAY).createTopic("t");
+  const changes = { set_cursor: [setCursor], swap_cursor: [setCursor], create_topic: [createTopic, appendWithId] };
 
   const rows = readTable("lost_attempts.txt").filter(([change]) => change in changes);
   assert.ok(rows.length >= 10);
   for (const row of rows) {
-    const answers = row.slice(1, -2);
-    script(answers);
-    assert.deepEqual([await outcomeOf(changes[row[0]]()), answers], [row.at(-1), []], row.join(" "));
+    for (const change of changes[row[0]]) {
+      const answers = row.slice(1, -2);
+      script(answers);
+      assert.deepEqual([await outcomeOf(change()), answers], [row.at(-1), []], row.join(" "));
+    }
   }
 });
 
