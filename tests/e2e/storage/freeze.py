@@ -240,7 +240,7 @@ def add_kept_topics(cluster):
     kafka.call("CreateTopics", [("profiles", 2, 1, [], PROFILE_SETTINGS.items()),
                                 ("history", 1, 1, [], NO_CLEANUP_SETTINGS.items())], HOUR_MS, False)
     produce_profile(cluster)
-    cluster.run("append", "--topic", "plans", "--key", "alice", "trial")
+    cluster.run("append", "--topic", "plans", "--key", "alice", "trial" * 15_000)  # causes a size mark
     cluster.run("append", "--topic", "plans", "--key-separator", "=", "bob=free", "carol=free", "alice=free")
     cluster.run("append", "--topic", "audit/login", "--id", "login", "alice")
     cluster.run("append", "--topic", "plans", "--key", "bob", "--tombstone")
