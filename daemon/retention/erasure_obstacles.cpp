@@ -61,10 +61,9 @@ uint64_t add_topic_obstacle(const state::State& state, const state::NamedTopic& 
     const std::string name(topic.name);
     const state::TopicPolicy& policy = topic.details.policy;
     if (!policy.is_compacted()) {
-        add_obstacle(erasure,
-                     {proto::kObstacleCompactionOff, name,
-                      fmt::format("topic {} is no longer compacted, and may keep superseded records", name),
-                      "run raftctl trim --erase, which does not cover these records"});
+        add_obstacle(erasure, {proto::kObstacleCompactionOff, name,
+                               fmt::format("topic {} is no longer compacted, and may keep superseded records", name),
+                               "run raftctl trim --erase, which does not cover these records"});
         return proto::kWaitForOperatorMs;
     }
     if (state.topic_retention().is_paused()) {
