@@ -176,7 +176,7 @@ struct TopicTailOpen {
 /// The request for a tail with kTailPattern. The pattern, which ends with `*`, follows within `size`.
 struct PatternTailOpen {
     TailOpenWithOptions request;
-    Lsn accepted_loss;  // the loss of records before this LSN is not an error
+    Lsn accepted_loss;  // the losses that were reported with this value or a lower one are not errors
     Index as_of{};      // deletions up to this entry are not losses; 0 for the member's applied index
 };
 /// The request for a tail with kTailKey. The key follows within `size`, and then a pattern or the name of one topic. A
