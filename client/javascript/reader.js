@@ -117,7 +117,8 @@ export class Reader {
     const startCall = () => this.#gateways.startCall(signals, range.follow ? Infinity : undefined);
     if (typeof range.to === "number") this.#stop = range.to;
     if (typeof range.from === "number") {
-      if (range.from > this.#stop && !range.follow) return await this.#checkStart(range.from, signals);
+      // An end before the start selects nothing, but the topic and the start must still exist.
+      if (range.from > this.#stop && !range.follow) return await this.findStart(range, signals);
       this.next = range.from;
     }
 
@@ -141,17 +142,6 @@ export class Reader {
         if (this.next <= this.#stop) await this.#gateways.prepareRetry(call, error);
       }
     }
-  }
-
-  /**
-   * Throws if the topic or the start of an empty range does not exist. A gateway of 0.6.0 would refuse the range
-   * itself, so the request omits its end.
-   * @param {number} from @param {Signals} signals
-   */
-  async #checkStart(from, signals) {
-    // The read of a pattern or a key reports only the losses within its range.
-    if (this.#source.topic && unitOf(this.#source) === "lsn") this.#source.accepted_loss = Number.MAX_SAFE_INTEGER;
-    await this.findStart({ from, follow: false }, signals);
   }
 
   /** @param {Range} range @returns {Query} */

@@ -73,11 +73,6 @@ class Locator:
             return topic, min(number or end + 1, end + 1), end
         return topic, max(self.find_first(topic), end + 1 - count), end
 
-    def check_start(self, start: int, topic: AnyTopic, query: dict[str, Any]) -> None:
-        """Raises the refusal that a read from the number `start` would get. `query` is from gap_query()."""
-        self._get("/v1/records", {"from": start, "count": 1, "bytes": 1, **topic_query(topic), **query},
-                  read=read_bytes)
-
     def find_last(self, topic: AnyTopic) -> tuple[Any, int]:
         """Returns the current Topic and its last position, or `topic` and the last LSN for the log or a pattern."""
         if key_of(topic) == "lsn":

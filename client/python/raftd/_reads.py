@@ -56,12 +56,10 @@ class _TailOptions:
         return is_relative or self.last is not None
 
     def needs_lookup(self) -> bool:
-        """Returns True if one request cannot describe the range. A gateway of 0.6.0 counts back only from the end,
-        and refuses an end that precedes the start. Any gateway starts a tail that follows without asking the leader."""
+        """Returns True if the ends of the range are looked up first. A gateway starts a tail that follows without
+        asking the leader."""
         if self.follow:
             return True
-        if isinstance(self.start, int) and isinstance(self.to, int):
-            return self.to < self.start
         return self.to is not None and (self.last is not None or (self.has_time_start() and isinstance(self.to, str)))
 
 
@@ -239,9 +237,6 @@ class ReadMethods:
         stop = options.to if isinstance(options.to, int) else math.inf
         if options.follow:
             return topic, number or start, stop
-        # The start of an empty range must be available, except that a pattern reports only losses within the range.
-        if isinstance(start, int) and stop < start <= newest and not is_pattern(topic):
-            self._look_up(lambda locator: locator.check_start(start, topic, options.query), False, options.timeout)
         if number and options.last is None and isinstance(options.to, str):
             newest = self._look_up(lambda locator: locator.find_end_of_time(str(options.to), topic, newest), False,
                                    options.timeout)
