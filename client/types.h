@@ -106,7 +106,7 @@ enum class Refusal : uint8_t {
     out_of_order,     // the sequence number is not the next one
     sequence_reused,  // the sequence number was already used for different data
     no_topic,         // the topic does not exist, and the append may not create it
-    needs_feature,    // the cluster's feature level or a member's version does not allow this kind of append
+    needs_feature,    // the cluster's feature level does not allow this kind of append
     key_changed,      // a key does not have the expected version
     id_reused,        // the append's ID was already used for different records
     indexing,         // the leader cannot check key conditions and IDs, because its index is incomplete
@@ -234,8 +234,8 @@ struct TailRequest {
     /// If not 0, the tail ignores `from` and returns the raw commands from this entry on instead of records. Their LSNs
     /// are 0.
     Index commands_from{};
-    /// In the tail of a pattern, the loss of records before this LSN is not an error. A tail that does not start at an
-    /// LSN accepts all losses that precede its start.
+    /// In the tail of a pattern, the losses that were reported with this value are not errors. A tail that does not
+    /// start at an LSN accepts all losses that precede its start.
     Lsn accepted_loss{};
     Index as_of{};  // see TailOptions::as_of
     /// If not empty, the tail reads these topics up to their current ends in one pass, and ends as soon as one of them

@@ -63,7 +63,8 @@ Result<void> validate_creation(Client& client, const std::vector<std::string>& n
         TRY(response, client::leader_of(client).call(request.SerializeAsString(), client::Authority::caller));
 
         // The leader has compared only the names of one request with the room.
-        if (std::exchange(is_first, false)) TRY_VOID(check_room_for_topics(response.message->topics(), names));
+        if (is_first) TRY_VOID(check_room_for_topics(response.message->topics(), names));
+        is_first = false;
     }
     return {};
 }

@@ -29,8 +29,8 @@ struct ExistingPartitions {
 
 /// Returns the first existing name from NAME:1 up to the last of `count` partitions, or an empty text.
 Result<std::string> find_leftover(Client& client, const std::string& name, uint32_t count) {
-    // Members accept a request of 4 KiB from any client. The number and the encoding add up to 8 bytes to a name.
-    const size_t group_size = 4000 / (name.size() + 8);
+    // The number and the encoding add up to 8 bytes to a name.
+    const size_t group_size = kNameGroupBytesMax / (name.size() + 8);
     for (uint32_t index = 1; index < count;) {
         std::vector<std::string> group;
         for (; index < count && group.size() < group_size; ++index) group.push_back(partition_name(name, index));

@@ -202,7 +202,7 @@ export class Log {
   /**
    * Calls and awaits `handler` for each record in order, at least once, and stores the progress in a cursor.
    *
-   * A missing cursor is created. It is saved between appends about every 100 ms, and when the call ends for any reason.
+   * A missing cursor is created. It is saved about every 100 ms, and when the call ends for any reason.
    * An exception from `handler` ends the call, and the next run starts with the same record.
    *
    * @throws {Refused} The code is `condition_failed` if another process moved the cursor, or as for tail().

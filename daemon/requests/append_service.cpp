@@ -31,7 +31,7 @@ proto::AppendRequest request_of(const io::Frame& frame) {
 bool is_atomic(const proto::AppendRequest& append) { return (append.flags & proto::kAppendAtomic) != 0; }
 
 /// Returns `refusal`, marked so that the client can tell a malformed `append` with an ID or key conditions from one
-/// whose flags are unknown. A member of an older release responds to those flags with an unmarked `bad_batch`.
+/// whose flags are unknown.
 AppendRefusal mark_known_flags(AppendRefusal refusal, const proto::AppendRequest& append) {
     const bool are_flags_known = (append.flags & ~kKnownFlags) == 0;
     if (refusal.code == AppendCode::bad_batch && are_flags_known && has_key_checks(append)) refusal.value = 1;

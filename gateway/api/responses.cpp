@@ -191,7 +191,7 @@ const ObjectSchema kCursorSchema{
      {"topic", kString, "", "The topic or the pattern to which the cursor belongs, if any.", kOptional},
      {"position", kInteger, "", "The position of the next record to read in `topic`.", kOptional},
      {"lsn", kInteger, "1", "The LSN of the next record to read; null for the cursor of a topic.", kNullable},
-     {"accepted_loss", kInteger, "", "For a pattern, the LSN before which records may be missing.", kOptional},
+     {"accepted_loss", kInteger, "", "For a pattern, the number with which earlier losses were accepted.", kOptional},
      {"as_of", kInteger, "", "For a pattern, the value to pass when reading from `lsn` and advancing.", kOptional},
      {"hold", kBoolean, "false", "True if the cursor prevents its unread records from being trimmed."},
      {"hold_max_bytes", kInteger, "null", "The size limit of the hold, if it has one.", kNullable},
@@ -260,7 +260,7 @@ const ObjectSchema kErasureSchema{
      kObstaclesField,
      kErasureMembersField,
      {"remnants", kObjects, "[]", "With `done`, what topics and backups still keep.", kAlways, &kObstacleSchema},
-     {"ticket", kString, R"("3f2a9c1e-12.2.all")", "Identifies the erasure; null if the leader is too old.", kNullable},
+     {"ticket", kString, R"("3f2a9c1e-12.2.all")", "Identifies the erasure."},
      {"progress", kInteger, "0", "A number that changes while the members work on the erasure."},
      {"wait_ms", kInteger, "0", "How long the obstacles are expected to last; null if an operator has to act.",
       kNullable}}};

@@ -48,8 +48,7 @@ Served serve_erase(FiberHandler& handler) {
     if (!request.has("ticket")) return handler.respond_no_content();
 
     const pb::Erasure& erasure = state->erasure();
-    std::optional<std::string> ticket;
-    if (erasure.has_ticket()) ticket = signer.prefix() + format_ticket(erasure.ticket());
+    const std::string ticket = signer.prefix() + format_ticket(erasure.ticket());
     const bool needs_operator = erasure.wait_ms() == proto::kWaitForOperatorMs;
 
     view::Json json = view::Json::object();

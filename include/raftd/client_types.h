@@ -154,7 +154,7 @@ struct Cursor {
     /// background, so the first request after the cursor has moved may report false.
     bool is_trimmed = false;
     std::string topic = {};  // a topic name or a pattern; empty for a cursor of the entire log
-    /// For the cursor of a pattern, its consumer accepts the loss of records before this LSN.
+    /// For the cursor of a pattern, the number with which its consumer has accepted earlier losses.
     Lsn accepted_loss{};
     Index as_of{};  // for the cursor of a pattern, the TailOptions::as_of for a tail that starts at `position`
 

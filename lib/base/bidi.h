@@ -7,6 +7,8 @@
 #include <cstddef>
 #include <string_view>
 
+#include "base/text.h"
+
 namespace raftd {
 
 /// The length of each of these controls in UTF-8.
@@ -19,6 +21,11 @@ constexpr unsigned leading_bidi_control(std::string_view text) {
     if (text[1] == '\x80' && last >= 0xaa && last <= 0xae) return 0x2000 + (last & 0x3f);
     if (text[1] == '\x81' && last >= 0xa6 && last <= 0xa9) return 0x2040 + (last & 0x3f);
     return 0;
+}
+
+/// Like printable_length(), but returns 0 if `text` starts with one of these controls.
+inline size_t displayable_length(std::string_view text) {
+    return leading_bidi_control(text) != 0 ? 0 : printable_length(text);
 }
 
 }  // namespace raftd

@@ -19,16 +19,11 @@ struct LogSyntax {
 constexpr LogSyntax kTextSyntax{.byte_escape = "\\x", .value_end = " ", .escapes_non_ascii = false};
 constexpr LogSyntax kJsonSyntax{.byte_escape = "\\u00", .value_end = ",}", .escapes_non_ascii = true};
 
-/// Like printable_length(), but a log line must also keep its direction, because it is read on terminals.
-size_t loggable_length(std::string_view value) {
-    return leading_bidi_control(value) != 0 ? 0 : printable_length(value);
-}
-
 void append_quoted(std::string& out, std::string_view value, const LogSyntax& syntax) {
     out += '"';
     while (!value.empty()) {
         const auto byte = static_cast<unsigned char>(value.front());
-        const size_t count = byte < ' ' || (byte > 0x7f && syntax.escapes_non_ascii) ? 0 : loggable_length(value);
+        const size_t count = byte < ' ' || (byte > 0x7f && syntax.escapes_non_ascii) ? 0 : displayable_length(value);
         if (byte == '"' || byte == '\\') out += '\\';
         if (count == 0) append_hex(out.append(syntax.byte_escape), "", byte);
         out += value.substr(0, count);
@@ -39,7 +34,7 @@ void append_quoted(std::string& out, std::string_view value, const LogSyntax& sy
 
 bool needs_quotes(std::string_view value) {
     if (value.empty() || value.find_first_of(" \t\"\\=") != std::string_view::npos) return true;
-    while (const size_t count = loggable_length(value)) value.remove_prefix(count);
+    while (const size_t count = displayable_length(value)) value.remove_prefix(count);
     return !value.empty();
 }
 

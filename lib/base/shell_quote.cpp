@@ -37,7 +37,7 @@ std::string shell_quote(std::string_view text) {
     std::string plain, escaped;
     bool needs_escapes = false;
     while (!text.empty()) {
-        const size_t length = leading_bidi_control(text) != 0 ? 0 : printable_length(text);
+        const size_t length = displayable_length(text);
         const std::string_view character = text.substr(0, length);
         if (length == 0) append_hex(escaped, "\\x", static_cast<unsigned char>(text.front()));
         if (character == "'" || character == "\\") escaped += '\\';

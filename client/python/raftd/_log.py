@@ -437,8 +437,8 @@ class Log(ReadMethods, CheckpointMethods, RetentionMethods):
                 whole_appends: bool = False) -> None:
         """Calls `handler` for each record in order, at least once, and stores the progress in a cursor.
 
-        The cursor moves only past records for which `handler` has returned. It is updated at the end of an append about
-        every 100 ms (or every second on a slow link), on catching up, and when this method ends for any reason.
+        The cursor moves only past records for which `handler` has returned. It is updated about every 100 ms (or every
+        second on a slow link), on catching up, and when this method ends for any reason.
         After a crash, the records since the last update are delivered again. An exception from `handler` is propagated.
         If a topic has a tombstone age, a consumer that falls behind by more than that can miss deletions without an
         error.

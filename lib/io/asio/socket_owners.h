@@ -31,7 +31,7 @@ public:
         bool is_closed = false;       // another user may have accepted and closed it, so its input proves nothing
     };
 
-    /// Opens the connection. If that fails, no owner is ever found, and check_usable() has the reason.
+    /// Opens the connection. If that fails, the list of sockets is used instead.
     SocketOwners();
     ~SocketOwners();
     SocketOwners(const SocketOwners&) = delete;
