@@ -48,7 +48,8 @@ Error false_partition_error(std::string_view created, std::string_view name) {
                  fmt::format("cannot create topic {}: the rules and grants for {} would include {}, which is not one "
                              "of its partitions",
                              created, base_name_of(name), name),
-                 "choose another name, for example without the colon" + partitioning_hint(name));
+                 created == name ? "choose another name, for example without the colon" + partitioning_hint(name)
+                                 : fmt::format("choose another name, or delete {}", name));
 }
 
 }  // namespace
@@ -65,6 +66,16 @@ Result<void> check_partitions_requested(const TopicTable& topics, const pb::Crea
             if (!is_partition || !listed.contains(partition_name(base, static_cast<uint64_t>(index) - 1)))
                 return reserved_name_error(name);
         }
+
+        // Taking over an existing topic changes a number of partitions too. An exclusive request has its own error.
+        if (!params.keeps_partition_counts() || params.is_exclusive()) return {};
+        for (const std::string_view added : names)
+            if (!check_no_next_partition(topics, added))
+                return error(Errc::denied,
+                             fmt::format("cannot create topic {}: an existing topic would become its next partition, "
+                                         "which needs the admin permission",
+                                         added),
+                             "choose another name, or use a credential with the admin permission");
         return {};
     }
 
@@ -75,7 +86,10 @@ Result<void> check_partitions_requested(const TopicTable& topics, const pb::Crea
             return error(
                 Errc::bad_input,
                 fmt::format("cannot create topic {}: the existing topic {} would become its partition", name, next),
-                fmt::format("choose another name, or delete {}{}", next, partitioning_hint(next)));
+                fmt::format(
+                    "choose another name, or delete {} and any later partitions; to keep them as partitions, run "
+                    "raftctl topic create {} --partitions N, where N exceeds the highest of their numbers",
+                    next, shell_quote(name)));
     }
     return {};
 }

@@ -305,7 +305,7 @@ void Command::add_version_flag() { app_->set_version_flag("-V,--version", "", "p
 
 void Command::add_confirm_flags(ConfirmOptions& target) {
     add_flag("--yes", target.yes, "skip confirmation; required without a terminal");
-    add_flag("--dry-run", target.dry_run, "only show what would be lost");
+    add_flag("--dry-run", target.dry_run, "only show what would happen");
 }
 
 const Command* Command::find_subcommand(const std::string& name) const {

@@ -15,7 +15,7 @@ namespace {
 
 /// The first topics of a pattern usually show whether the default applies to any of its topics.
 constexpr uint32_t kSampledTopicsMax = 16;
-/// Limit the reads of patterns, which are not pipelined. A cursor that they leave undecided counts as overtaken.
+/// Limit the reads of patterns, which are not pipelined. A cursor that they leave undecided is judged by its lag.
 constexpr size_t kPatternReadsMax = 16, kRecordsPerReadMax = 1000;
 
 /// Maps a topic's name or a pattern to one of its topics that follows the default, and is thus trimmed with the log.
@@ -26,7 +26,9 @@ std::optional<bool> judge_without_topics(const Cursor& cursor, const RetentionIn
     const Scope scope = cursor.scope();
     if (!scope.is_topic() && as_lsn(cursor.position) >= before) return false;
     if (scope.is_log()) return true;
-    if (cursor.lag_records == 0 || cursor.is_trimmed) return cursor.is_trimmed;
+    if (cursor.is_trimmed) return true;
+    // The lag of a pattern with many topics may be a few seconds old.
+    if (cursor.lag_records == 0) return scope.is_topic() ? std::optional(false) : std::nullopt;
 
     // The lag of a pattern ends with its last record.
     const bool is_lag_trimmed = scope.is_pattern() && as_lsn(cursor.position) + cursor.lag_records <= before;
@@ -106,15 +108,17 @@ Result<std::vector<Cursor>> find_overtaken_cursors(Client& client, const Retenti
 
     // If a topic has records that the trim keeps, only the LSN of the cursor's next record decides.
     std::vector<client::TopicPosition> positions;
-    size_t pattern_reads = 0;
+    size_t lagging_patterns = 0, idle_patterns = 0;
     for (size_t i = 0; i < cursors.size(); ++i) {
         if (verdicts[i].has_value()) continue;
         const auto topic = topics.find(cursors[i].topic);
         if (topic == topics.end()) {
             verdicts[i] = false;
         } else if (cursors[i].scope().is_pattern()) {
-            ++pattern_reads;
-            verdicts[i] = pattern_reads > kPatternReadsMax || may_lose_records(client, cursors[i], before);
+            const bool is_lagging = cursors[i].lag_records != 0;
+            size_t& reads = is_lagging ? lagging_patterns : idle_patterns;
+            ++reads;
+            verdicts[i] = reads > kPatternReadsMax ? is_lagging : may_lose_records(client, cursors[i], before);
         } else if (topic->second.end_lsn <= before) {
             verdicts[i] = true;
         } else {

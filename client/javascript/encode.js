@@ -113,7 +113,7 @@ function listRecords(input, { topic, key, headers }) {
       return { data: item.data, key: item.key, headers: item.headers, isTombstone: item.isTombstone, topic };
     }
 
-    checkFields("a record that is not a string or bytes", item, ["data", "key", "headers", "isTombstone", "topic"]);
+    checkFields("a record object", item, ["data", "key", "headers", "isTombstone", "topic"]);
     if (item.isTombstone && (item.key == null || toBytes(item.data ?? "").length > 0)) {
       throw new TypeError("a tombstone must have a key and no data");
     }

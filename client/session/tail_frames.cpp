@@ -281,7 +281,9 @@ void TailStream::on_pattern_data(Slice payload, Instant now) {
     received_.topic_position = as_position(data.next);
     tail_options_.accepted_loss = data.accepted_loss;
     tail_options_.as_of = data.as_of;
-    if ((data.flags & proto::kTailClipped) != 0) trimmed_before_ = as_position(data.accepted_loss);
+    // The number that accepts a loss can exceed the end of the log.
+    if ((data.flags & proto::kTailClipped) != 0)
+        trimmed_before_ = as_position(std::min(data.accepted_loss, data.last + 1));
 
     pool_.record_commit(raw(data.last));
     enqueue(std::move(frame), as_position(data.last), data.flags, now);

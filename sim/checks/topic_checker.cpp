@@ -3,6 +3,7 @@
 #include <algorithm>
 #include <set>
 
+#include "base/kafka_numbers.h"
 #include "proto/control.pb.h"
 #include "sim/checks/invariant_checker.h"
 #include "state/partition_names.h"
@@ -96,6 +97,8 @@ bool TopicChecker::may_add(const pb::CreateTopics& request, const std::string& n
     if (!reserves_partition_names()) return true;
     const std::string base(base_name_of(name));
     if (!request.creates_partitions()) return base == name && !ids_.contains(name + ":1");
+    const uint64_t next = static_cast<uint64_t>(partition_of(name).second) + 1;
+    if (request.keeps_partition_counts() && ids_.contains(partition_name(base, next))) return false;
     if (base == name) return true;
     if (base.find_first_of(":/") != std::string::npos) return false;
 

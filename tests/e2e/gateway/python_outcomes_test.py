@@ -27,8 +27,8 @@ CHANGES = {
 STATUSES = {"precondition": 412, "superseded": 412, "not_found": 404, "no_topic": 409, "conflict": 409, "denied": 403,
             "unavailable": 503}
 # This document satisfies every lookup and every change.
-SUCCESS = {"name": "t", "id": 1, "next_position": 2, "first_lsn": 1, "last_lsn": 1, "held_by": None, "rules": [],
-           "erasable_before_lsn": None, "checkpoints": [{"id": 7, "upto": 1, "complete": False}]}
+SUCCESS = {"name": "t", "id": 1, "next_position": 2, "bytes": 0, "first_lsn": 1, "last_lsn": 1, "held_by": None,
+           "rules": [], "erasable_before_lsn": None, "checkpoints": [{"id": 7, "upto": 1, "complete": False}]}
 
 
 class ScriptedGateway:

@@ -59,6 +59,17 @@ TEST_F(PartitionNames, RequestThatFollowsADeletionRevivesNoPartition) {
     EXPECT_TRUE(creates_partitions("'u', 'u:1'"));
 }
 
+// Kafka's automatic creation is such a request.
+TEST_F(PartitionNames, RequestThatKeepsCountsAdoptsNoExistingTopic) {
+    ASSERT_TRUE(creates("'cart:1'"));
+    raise_to(state::kPartitionNamesLevel);
+    const std::string automatic = "creates_partitions: true keeps_partition_counts: true";
+    EXPECT_FALSE(creates("'cart'", automatic));
+    EXPECT_FALSE(creates("'cart', 'cart:1', 'cart:2'", automatic));
+    EXPECT_TRUE(creates("'other', 'other:1'", automatic));
+    EXPECT_TRUE(creates_partitions("'cart', 'cart:1'"));
+}
+
 TEST_F(PartitionNames, EarlierLevelsIgnoreTheFlagAndKeepTheirTopics) {
     raise_to(state::kPartitionNamesLevel - 1);
     EXPECT_TRUE(creates("'user:42', 'cart', 'cart:1'") && creates_partitions("'item:1'"));
