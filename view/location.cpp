@@ -43,7 +43,9 @@ Result<ParsedTime> parse_epoch(std::string_view text, int64_t now_ms) {
 
     constexpr const char* kDateHint = "write a date with separators, as in @2026-11-20 or @2026-11-20T10:00";
     // These are the lengths of YYYY, YYMMDD and YYYYMMDD. As seconds, they would mean the years 1970 to 1973.
-    if (digits.size() == 4 || (digits.size() >= 6 && digits.size() <= 8))
+    const bool has_date_length = digits.size() == 4 || (digits.size() >= 6 && digits.size() <= 8);
+    const bool is_padded = digits.size() > 1 && digits.front() == '0';  // like a day or a month
+    if (has_date_length || is_padded)
         return error(Errc::bad_input, fmt::format("\"{}\" could be a date or seconds since 1970", text), kDateHint);
 
     // A date with a time of day has an even number of digits, and lies years ahead if it is read as seconds.

@@ -227,7 +227,8 @@ private:
         const bool is_open = decoder_.has_open_record(), needs_delimiter = is_open && options_.resume;
         const bool depends_on_writer = !needs_delimiter && (is_open || options_.is_one_unit());
         Writer writer = Writer::none;
-        if (depends_on_writer && is_regular_input(path))
+        // Standard input is how a user passes a raw or atomic file that is known to be complete.
+        if (depends_on_writer && file.can_grow() && (is_open || path != "-"))
             writer = wait_for_writer(file, is_open ? kQuietFileTime : Duration{});
         if (writer == Writer::none && !needs_delimiter) return add_records();
         outcomes_.on_input_error(unfinished_input_error(context_, options_, {path, writer, is_open}));

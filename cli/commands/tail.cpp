@@ -592,15 +592,18 @@ private:
     /// Returns true if `failure` only means that the range is empty, as when a cursor is just past the last
     /// record.
     bool is_at_end(const Error& failure, Position nearest) const {
-        // All records up to the --to time have been trimmed.
-        if (range_.counts_back_from_to && range_.to_ms != UINT64_MAX && failure.code == Errc::not_found) return true;
+        // All records up to --to have been trimmed.
+        const bool ends_before_first = failure.reason == Reason::trimmed && range_.to && *range_.to < nearest;
+        const bool is_all_trimmed = range_.to_ms != UINT64_MAX || ends_before_first;
+        if (range_.counts_back_from_to && is_all_trimmed && failure.code == Errc::not_found) return true;
 
         // A pattern starts at LSN 1 by default, which is the end of an empty log.
         const bool is_default_start =
             range_.scope.is_pattern() && options_.from.empty() && failure.reason != Reason::trimmed;
         // A start that was computed, unlike one that the user has typed, may be just past the last record.
-        return (has_cursor() || has_skipped_ || is_default_start) && failure.code == Errc::not_found &&
-               range_.from.number() == nearest + 1;
+        const bool is_empty_range = range_.to && *range_.to <= nearest && failure.reason == Reason::beyond_end;
+        const bool is_computed = has_cursor() || has_skipped_ || is_default_start || is_empty_range;
+        return is_computed && failure.code == Errc::not_found && range_.from.number() == nearest + 1;
     }
 
     /// If the start of the range was trimmed, moves the start to `first`, the oldest available record, and

@@ -69,7 +69,16 @@ Result<ByteView> InputFile::read() {
     return as_bytes(chunk);
 }
 
+bool InputFile::can_grow() const {
+    struct stat st {};
+    return ::fstat(fd_, &st) == 0 && S_ISREG(st.st_mode) && (::fcntl(fd_, F_GETFL) & O_ACCMODE) == O_RDONLY;
+}
+
 Writer InputFile::find_writer(WallTime now) const {
+    return find_writer(now, static_cast<uint64_t>(::lseek(fd_, 0, SEEK_CUR)));
+}
+
+Writer InputFile::find_writer(WallTime now, uint64_t end) const {
     // Linux grants a read lease only if there is no writer. A writer that arrives before the lease is released causes a
     // signal, which must be one that is ignored.
     ::fcntl(fd_, F_SETSIG, SIGURG);
@@ -79,7 +88,7 @@ Writer InputFile::find_writer(WallTime now) const {
 
     struct stat st {};
     if (::fstat(fd_, &st) != 0) return Writer::unknown;
-    if (st.st_size > ::lseek(fd_, 0, SEEK_CUR)) return Writer::present;
+    if (static_cast<uint64_t>(st.st_size) > end) return Writer::present;
 
     // Any other failure says nothing about writers: only a file's owner gets a lease, and some file systems have none.
     return has_lease || st.st_mtime < unix_ms(now) / 1000 - kSettledFileSeconds ? Writer::none : Writer::unknown;

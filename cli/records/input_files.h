@@ -36,6 +36,10 @@ public:
     bool has_ended() const { return has_ended_; }
     /// Returns whether a regular file, which has ended, may be continued.
     Writer find_writer(WallTime now) const;
+    /// Like find_writer(), for an input that read_at() has read up to the offset `end`.
+    Writer find_writer(WallTime now, uint64_t end) const;
+    /// Returns true for a regular file, unless this process has inherited it from its writer, as a temporary file.
+    bool can_grow() const;
     /// Returns up to `bytes_max` bytes of a regular file from `offset` on, without affecting the position of read().
     Result<ByteView> read_at(uint64_t offset, uint64_t bytes_max);
 

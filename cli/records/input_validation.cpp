@@ -5,6 +5,7 @@
 
 #include "cli/records/input_files.h"
 #include "cli/records/input_topics.h"
+#include "client/asio_runner.h"
 
 namespace raftd::cli {
 namespace {
@@ -84,11 +85,12 @@ Result<void> validate_file(const AppendFlags& options, const std::string& path, 
         TRY_VOID(check_decoded(options, decoder, topics));
     }
 
-    // A last record that may be unfinished is held back, so it must not stop the records before it. If it is merely
-    // invalid, the next run resumes there.
+    // A last record that may be unfinished is held back, so it must not stop the records before it.
     decoder.finish();
-    const bool may_hold_back = options.resume || (!options.producer.empty() && path != "-");
-    if (may_hold_back && decoder.has_open_record()) return {};
+    if (!options.producer.empty() && decoder.has_open_record()) {
+        const WallTime now = client::make_asio_runner({})->clock().wall();
+        if (options.resume || (file.can_grow() && file.find_writer(now, range.end) != Writer::none)) return {};
+    }
     return check_decoded(options, decoder, topics);
 }
 

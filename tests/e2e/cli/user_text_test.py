@@ -44,7 +44,7 @@ class UserText(unittest.TestCase):
 
     def test_digits_that_could_be_a_date_are_refused_everywhere(self):
         self.cluster.run("cursor", "set", "mailer", 1)
-        for text in ("@2027", f"@{int(time.time()) + 7 * 365 * 86400}"):
+        for text in ("@2027", "@0110114127", f"@{int(time.time()) + 7 * 365 * 86400}"):
             for command in (["cursor", "set", "mailer", "--yes"], ["tail", "--from"], ["tail", "--to"], ["get"],
                             ["trim", "--yes", "--before"], ["group", "reset", "billing", "--yes"],
                             ["snapshot", "restore", self.backup, self.cluster.work / "new", "--dry-run", "--to"]):

@@ -70,6 +70,28 @@ class FileInput(unittest.TestCase):
         self.append_foreign_file("--producer", "an hour later")
         self.assertEqual(len(self.data()), 3)
 
+    def test_half_a_line_on_standard_input_is_held_back(self):
+        def append(stdin, *flags):
+            return subprocess.run(["raftctl", "append", *flags], cwd=self.cluster.dir, env=ENVIRONMENT, stdin=stdin,
+                                  capture_output=True, timeout=TIMEOUT, check=False).returncode
+
+        with self.file.open("w+") as writer:
+            print("pay ann 10\npay bob 25", end="", file=writer, flush=True)
+            with self.file.open() as reader:
+                self.assertEqual(append(reader, "--producer", "redirected"), 2)
+            self.assertEqual(self.data(), ["pay ann 10"])
+
+            # A program that passes its own temporary file has finished it.
+            writer.seek(0)
+            self.assertEqual(append(writer, "--producer", "inherited"), 0)
+            self.assertEqual(self.data(), ["pay ann 10", "pay bob 25"])
+
+    def test_a_closed_file_that_was_cut_off_is_refused_as_a_whole(self):
+        self.file.write_text('{"id":1}\n{"id":2}\n{"id":')
+        refused = self.append("--topic", "cut", "--key-field", "id", "--producer", "cut", check=2)
+        self.assertIn("nothing was appended", refused.stderr)
+        self.assertEqual(self.data(), [])
+
     @requires_root
     def test_a_raw_or_atomic_file_of_another_user_is_held_back(self):
         for flag, text, expected in (("--format=raw", "a\nb", ["a\nb"]), ("--atomic", "a\nb\n", ["a", "b"]),
