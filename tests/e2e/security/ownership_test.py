@@ -176,6 +176,8 @@ class OtherUsersDirectory(unittest.TestCase):
 
     def test_stop_accounts_for_an_outside_member_of_another_user(self):
         raftctl("init", "demo", "--nodes", 2, "--base-port", BASE_PORT, "--no-http", cwd=self.work)
+        first = self.dir / "n1/raftd.toml"
+        first.write_text(first.read_text().replace("[listen]\n", f"[listen]\nusers = [{self.user}]\n"))
         file = self.dir / "cluster.toml"
         outside = (self.dir / "n2").rename(self.work / "outside")
         settings = outside / "raftd.toml"
