@@ -43,9 +43,12 @@ const isTime = (location) => typeof location === "string" && location !== "first
 /** Reports that a start reaches back to trimmed records. @param {Source} source @param {number} first */
 function warnOfTrim(source, first) {
   const { topic } = source, unit = unitOf(source) === "lsn" ? "LSN" : "position";
-  const scope = isName(topic) ? `topic ${topic}` : topic ? `the topics that match ${topic}` : "the log";
+  let scope = "the log";
+  if (topic) scope = isName(topic) ? `topic ${topic}` : `the topics that match ${topic}`;
   const message = `records of ${scope} before ${unit} ${first} were trimmed, so the tail may lack some since its start`;
-  if (globalThis.process?.emitWarning) process.emitWarning(message, { type: "RaftdWarning", code: "RAFTD_TRIMMED" });
+  const { process } = globalThis; // Bundlers define it for browsers, without emitWarning().
+  const options = { type: "RaftdWarning", code: "RAFTD_TRIMMED" };
+  if (typeof process?.emitWarning === "function") process.emitWarning(message, options);
   else console.warn(`raftd: ${message}`);
 }
 
