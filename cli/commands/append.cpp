@@ -228,7 +228,8 @@ private:
         const bool depends_on_writer = !needs_delimiter && (is_open || options_.is_one_unit());
         Writer writer = Writer::none;
         // Standard input is how a user passes a raw or atomic file that is known to be complete.
-        if (depends_on_writer && file.can_grow() && (is_open || path != "-"))
+        const bool is_known_complete = path == "-" && !is_open;
+        if (depends_on_writer && !is_known_complete && file.can_grow())
             writer = wait_for_writer(file, is_open ? kQuietFileTime : Duration{});
         if (writer == Writer::none && !needs_delimiter) return add_records();
         outcomes_.on_input_error(unfinished_input_error(context_, options_, {path, writer, is_open}));
