@@ -601,7 +601,7 @@ private:
         const bool is_default_start =
             range_.scope.is_pattern() && options_.from.empty() && failure.reason != Reason::trimmed;
         // A start that was computed, unlike one that the user has typed, may be just past the last record.
-        const bool is_empty_range = range_.to && *range_.to <= nearest && failure.reason == Reason::beyond_end;
+        const bool is_empty_range = range_.to && *range_.to <= nearest;
         const bool is_computed = has_cursor() || has_skipped_ || is_default_start || is_empty_range;
         return is_computed && failure.code == Errc::not_found && range_.from.number() == nearest + 1;
     }

@@ -120,11 +120,14 @@ class FileInput(unittest.TestCase):
             self.append("--producer", "open", "--format", "jsonl", "--resume")
         self.assertEqual(self.data(), ["a", "b"])
 
-    def test_the_hint_of_a_failed_first_run_resumes_a_file_without_a_final_newline(self):
+    def test_a_corrected_file_without_a_final_newline_is_appended_once(self):
         self.file.write_text("a=1\nb")
-        hint = last_hint(self.append("--producer", "hinted", "--key-separator", "=", check=2))
+        flags = "--producer", "corrected", "--key-separator", "="
+        self.append(*flags, check=2)
+        self.assertEqual(self.data(), [])
         self.file.write_text("a=1\nb=2")
-        follow(hint, self.cluster.dir)
+        self.append(*flags)
+        self.append(*flags)
         self.assertEqual(self.data(), ["1", "2"])
 
     def test_a_topic_that_cannot_be_created_refuses_the_whole_input(self):
